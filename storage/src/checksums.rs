@@ -146,6 +146,7 @@ impl ChecksumReader<'_> {
 pub(crate) struct ChecksumBuilder {
     key: Arc<ChecksumKey>,
     size: u64,
+    block_bytes: u64,
     blocks: Vec<u64>,
     /// The checksum of the current block.
     block: crc_fast::Digest,
@@ -161,7 +162,20 @@ impl ChecksumBuilder {
 
     fn with_key(key: Arc<ChecksumKey>) -> Self {
         let block = crc_fast::Digest::new_with_params(key.crc);
-        Self { key, size: 0, blocks: Vec::new(), block, filled: 0 }
+        Self { key, size: 0, block_bytes: BLOCK_BYTES, blocks: Vec::new(), block, filled: 0 }
+    }
+
+    /// An empty builder with the same key, for checksums that are never stored.
+    pub(crate) fn with_blocks_of(&self, block_bytes: u64) -> Self {
+        Self { block_bytes, ..Self::with_key(Arc::clone(&self.key)) }
+    }
+
+    /// The length that the block at byte `at` has so far, and a function that verifies these bytes.
+    pub(crate) fn verifier(&self, at: u64) -> (usize, impl Fn(&[u8]) -> bool + use<>) {
+        let finished = self.blocks.get((at / self.block_bytes) as usize).copied();
+        let (expected, crc) = (finished.unwrap_or_else(|| self.block.finalize()), self.key.crc);
+        let length = self.size.saturating_sub(at).min(self.block_bytes) as usize;
+        (length, move |block: &[u8]| crc_fast::checksum_with_params(crc, block) == expected)
     }
 
     /// Returns this value, and leaves one without any bytes.
@@ -178,11 +192,11 @@ impl ChecksumBuilder {
     pub(crate) fn update(&mut self, mut bytes: &[u8]) {
         self.size += bytes.len() as u64;
         while !bytes.is_empty() {
-            let free = (BLOCK_BYTES - self.filled) as usize;
+            let free = (self.block_bytes - self.filled) as usize;
             let (head, tail) = bytes.split_at(free.min(bytes.len()));
             self.block.update(head);
             self.filled += head.len() as u64;
-            if self.filled == BLOCK_BYTES {
+            if self.filled == self.block_bytes {
                 self.finish_block();
             }
             bytes = tail;

@@ -7,18 +7,57 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use roadstead_proto::domain::entry::ObjectKey;
 
 use crate::checksums::ChecksumBuilder;
 use crate::floor::FreeSpaceFloor;
 
+/// The unit in which readers verify a staged file: the least that they read at once. The checksums take 0.5 MB of memory for each GB.
+const READ_BLOCK_BYTES: usize = 16 * 1024;
+
+/// The file of a staged body. Every writer of the store's directory can change it, so reads are verified.
+#[derive(Debug)]
+pub struct StagedFile {
+    inner: File,
+    checksums: Mutex<ChecksumBuilder>,
+}
+
+impl StagedFile {
+    fn checksums(&self) -> MutexGuard<'_, ChecksumBuilder> {
+        // A poisoned lock stays usable: wrong checksums only fail reads.
+        self.checksums.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fills `buffer` with the bytes from `offset` on. Blocks.
+    ///
+    /// # Errors
+    /// If they cannot be read, or differ from those that were written.
+    pub fn read_verified(&self, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
+        let mut block = [0; READ_BLOCK_BYTES];
+        while !buffer.is_empty() {
+            let skipped = (offset % READ_BLOCK_BYTES as u64) as usize;
+            let start = offset - skipped as u64;
+            let (length, matches) = self.checksums().verifier(start);
+            if length <= skipped {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.inner.read_exact_at(&mut block[..length], start)?;
+            if !matches(&block[..length]) {
+                return Err(io::Error::other(format!("the block at byte {start} was changed in the store")));
+            }
+            offset += io::Write::write(&mut buffer, &block[skipped..length])? as u64;
+        }
+        Ok(())
+    }
+}
+
 /// A staged body. Its file is removed if it is dropped without a commit. The next start removes files that a killed
 /// process left.
 pub struct Staged {
     key: ObjectKey,
-    file: Arc<File>,
+    file: Arc<StagedFile>,
     /// Path of the file. `None` once it is committed.
     path: Option<PathBuf>,
     checksum_builder: ChecksumBuilder,
@@ -46,9 +85,10 @@ impl Staged {
             _ => {}
         }
         let file = File::options().create_new(true).read(true).write(true).open(&path)?;
+        let checksums = Mutex::new(checksum_builder.with_blocks_of(READ_BLOCK_BYTES as u64));
         Ok(Self {
             key,
-            file: Arc::new(file),
+            file: Arc::new(StagedFile { inner: file, checksums }),
             path: Some(path),
             checksum_builder,
             floor,
@@ -64,7 +104,7 @@ impl Staged {
     }
 
     /// The file, for reading the bytes that are already written. It stays readable after a rename or removal.
-    pub fn file(&self) -> Arc<File> {
+    pub fn file(&self) -> Arc<StagedFile> {
         Arc::clone(&self.file)
     }
 
@@ -88,8 +128,9 @@ impl Staged {
         if self.write_limit.is_some_and(|limit| self.len() + bytes.len() as u64 > limit) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.floor.admit(&*self.file, bytes.len() as u64)?;
-        self.file.write_all_at(bytes, self.len())?;
+        self.floor.admit(&self.file.inner, bytes.len() as u64)?;
+        self.file.inner.write_all_at(bytes, self.len())?;
+        self.file.checksums().update(bytes);
         self.checksum_builder.update(bytes);
         Ok(())
     }
@@ -107,7 +148,7 @@ impl Staged {
     /// Turns the file into the object at `target`, durably. Blocks.
     pub(crate) fn rename(&mut self, target: &Path) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
-        self.file.sync_all()?;
+        self.file.inner.sync_all()?;
         fs::rename(path, target)?;
         self.path = None;
         match target.parent() {
@@ -135,5 +176,34 @@ impl Drop for Staged {
 impl fmt::Debug for Staged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Staged").field("key", &self.key).field("len", &self.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+    use super::*;
+    use crate::testing::sample::checksum_keys;
+
+    #[test]
+    fn reads_return_the_written_bytes_or_fail() {
+        let body: Vec<u8> = (0..40_000).map(|at| (at % 251) as u8).collect();
+        let mut checksums = ChecksumBuilder::new(&checksum_keys()).with_blocks_of(READ_BLOCK_BYTES as u64);
+        checksums.update(&body);
+        let file = StagedFile { inner: tempfile::tempfile().unwrap(), checksums: Mutex::new(checksums) };
+        file.inner.write_all_at(&body, 0).unwrap();
+        let read = |from: usize, to: usize| {
+            let mut buffer = vec![0; to - from];
+            file.read_verified(&mut buffer, from as u64).ok().map(|()| buffer)
+        };
+        for (from, to) in [(0, 40_000), (5, 6), (16_383, 16_385), (39_999, 40_000), (39_999, 40_001)] {
+            assert_eq!(read(from, to).as_deref(), body.get(from..to), "{from}..{to}");
+        }
+        // In a whole block, and in the one that is still being written.
+        for at in [100, 39_000] {
+            file.inner.write_all_at(b"forged", at as u64).unwrap();
+            assert_eq!(read(at, at + 1), None);
+        }
     }
 }

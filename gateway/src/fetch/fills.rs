@@ -224,7 +224,12 @@ impl Fills {
             }
             // The running fill has dropped its beginning, or this repository may not read it.
             others.is_separate = current.is_some();
-            let fill = Arc::new(Fill::new(target.clone(), self.metadata.generation(), self.space.spool(), priority));
+            let fill = Arc::new(Fill::new(
+                target.clone(),
+                self.metadata.generation(),
+                self.space.spool(target.requester.group),
+                priority,
+            ));
             let reader = fill.spool().attach().ok_or(FillError::Spool(SpoolError::Passed))?;
             running.insert(key, Arc::clone(&fill));
             JoinedFill { fill, reader: Some(reader), is_first: true }

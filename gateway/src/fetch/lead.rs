@@ -1,6 +1,7 @@
 //! Downloads a blob from the upstream, or from another region, stores it at the same time, and then records it.
 
-use crate::stored_objects::StoredObjects;
+use crate::stored_objects::{StoreReservation, StoredObjects};
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -82,7 +83,7 @@ impl Leader {
         // All bytes may have come from another gateway, which did not store them.
         if !intake.is_verified() {
             let mut budget = RetryBudget::new(&self.timeouts);
-            let body = match self.open(fill, object.as_ref(), intake, &mut budget).await {
+            let body = match self.open(fill, object.as_ref(), &mut reservation, intake, &mut budget).await {
                 Ok(UpstreamAnswer::Here(body)) => body,
                 Ok(UpstreamAnswer::NotHere(not_here)) => {
                     fill.enter(FillState::NotHere(not_here));
@@ -94,11 +95,9 @@ impl Leader {
                     return ControlFlow::Break(());
                 }
             };
-            if let (Some(reservation), Some(size)) = (&mut reservation, body.size) {
-                reservation.resize(size);
-            }
+            object = object.filter(|_| reservation.is_some());
             // A body that is written to the store's staged file needs no upload.
-            let upload = object.filter(|_| !intake.is_staged());
+            let upload = (object.filter(|_| !intake.is_staged()), reservation.as_mut());
             let downloaded;
             (downloaded, is_uploaded) =
                 self.download_and_upload(fill, (&coordination, replaces), body, intake, &mut budget, upload).await;
@@ -138,16 +137,23 @@ impl Leader {
         ControlFlow::Break(())
     }
 
-    /// Requests the missing bytes and prepares the intake.
+    /// Requests the missing bytes and prepares the intake. Drops the reservation if the store has no room for the size that the
+    /// upstream states.
     async fn open(
         &self,
         fill: &Fill,
         object: Option<&ObjectKey>,
+        reservation: &mut Option<StoreReservation>,
         intake: &mut Intake<'_>,
         budget: &mut RetryBudget,
     ) -> Result<UpstreamAnswer<BlobBody>, FillError> {
         let upstream = self.upstream(fill);
+        let mut reserve = |size: Option<u64>| {
+            reservation.take_if(|reservation| size.is_some_and(|size| !reservation.resize(size)));
+            reservation.is_some()
+        };
         if intake.is_open() {
+            reserve(intake.size());
             let offset = intake.taken();
             info!(digest = %fill.digest(), offset, "taking over a download");
             return match self.open_copy(fill, offset).await {
@@ -163,6 +169,8 @@ impl Leader {
             },
         };
         fill.enter(FillState::Receiving { size: body.size });
+        let has_room = reserve(body.size);
+        let object = object.filter(|_| has_room);
         // A prefetch has no reader, and without a file in the store its bytes would not be kept.
         let staged = self.stage(fill, object, body.size).await.map_err(|_| FillError::Spool(SpoolError::Unread))?;
         intake.open(body.size, staged);
@@ -202,9 +210,10 @@ impl Leader {
         body: BlobBody,
         intake: &mut Intake<'_>,
         budget: &mut RetryBudget,
-        upload: Option<ObjectKey>,
+        (upload, reservation): (Option<ObjectKey>, Option<&mut StoreReservation>),
     ) -> (Result<(), Interruption>, bool) {
         let interrupted = CancellationToken::new();
+        let growing = reservation.filter(|_| intake.size().or(fill.target().size).is_none());
         let downloading = async {
             let upstream = self.upstream(fill);
             let downloaded = tokio::select! {
@@ -238,6 +247,7 @@ impl Leader {
             tokio::select! {
                 downloaded = downloading => downloaded,
                 never = self.coordinator.acquire_later(fill, coordination, replaces) => match never {},
+                never = reserve_received(fill, growing, &interrupted) => match never {},
             }
         };
         let uploading = interrupted.run_until_cancelled(self.upload(fill, upload));
@@ -330,6 +340,21 @@ impl Leader {
             None => fill.set_storage_result(StorageResult::NotStored),
         }
     }
+}
+
+/// Reserves room for a body of unknown size as it arrives. If there is none, the rest is neither uploaded nor written to a file.
+async fn reserve_received(
+    fill: &Fill,
+    reservation: Option<&mut StoreReservation>,
+    upload: &CancellationToken,
+) -> Infallible {
+    if let Some(reservation) = reservation {
+        fill.until_received(|bytes| !reservation.resize(bytes)).await;
+        info!(digest = %fill.digest(), "the store has no room for a download of unknown size: it is served and not stored");
+        upload.cancel();
+        fill.spool().unback();
+    }
+    std::future::pending().await
 }
 
 /// Lets another gateway continue the download. This gateway follows it if it still has readers.

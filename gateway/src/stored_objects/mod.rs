@@ -22,6 +22,8 @@ use crate::metadata_cache::MetadataCache;
 
 mod space;
 
+pub use space::StoreReservation;
+
 /// Most retired objects that a report lists as still read. Beyond that, the objects that were retired last wait.
 const READ_OBJECTS_MAX: usize = 100;
 

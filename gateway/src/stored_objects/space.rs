@@ -31,14 +31,8 @@ impl StoredObjects {
         size: Option<u64>,
         is_replacement: bool,
     ) -> Option<StoreReservation> {
-        let needs_room = !is_replacement && !size.is_some_and(|size| self.is_small(size));
-        let bytes = size.unwrap_or(0);
-        if self.is_closed() || self.is_too_large(bytes) || (needs_room && self.is_full_for_layers(Some(group))) {
-            return None;
-        }
-        let mut reservation = StoreReservation { objects: Arc::clone(self), group, bytes: 0 };
-        reservation.resize(bytes);
-        Some(reservation)
+        let mut reservation = StoreReservation { objects: Arc::clone(self), group, bytes: 0, is_replacement };
+        reservation.request(size).then_some(reservation)
     }
 
     fn reserved(&self) -> MutexGuard<'_, HashMap<GroupId, u64>> {
@@ -49,15 +43,15 @@ impl StoredObjects {
     /// Whether no more layers are stored now. Manifests and configurations still are: they are small, and upstreams count the requests
     /// for manifests.
     pub fn is_full(&self) -> bool {
-        self.is_full_for_layers(None)
+        self.is_full_for_layers(None, 0)
     }
 
     /// The same for the layers of a group. Upstreams announce sizes and may never deliver them. So what is being stored for others
-    /// counts as at most half of the store.
-    fn is_full_for_layers(&self, group: Option<GroupId>) -> bool {
+    /// counts as at most half of the store. The `ignored` bytes of the group do not count.
+    fn is_full_for_layers(&self, group: Option<GroupId>, ignored: u64) -> bool {
         let (limit, reserved) = (self.limit.load(Ordering::Relaxed), self.reserved());
         let own = group.and_then(|group| reserved.get(&group)).copied().unwrap_or_default();
-        let being_stored = reserved.values().sum::<u64>().min(limit / 2).max(own);
+        let being_stored = (reserved.values().sum::<u64>() - ignored).min(limit / 2).max(own - ignored);
         self.used.load(Ordering::Relaxed).saturating_add(being_stored) >= limit / 100 * FULL
     }
 
@@ -124,11 +118,32 @@ pub struct StoreReservation {
     objects: Arc<StoredObjects>,
     group: GroupId,
     bytes: u64,
+    is_replacement: bool,
 }
 
 impl StoreReservation {
-    /// Sets the size of the object, which may be unknown before the upstream answers.
-    pub fn resize(&mut self, bytes: u64) {
+    /// Sets the size of the object, which may be unknown or wrong before the upstream answers. Returns false if the object has grown,
+    /// and a new one of this size would get no room.
+    pub fn resize(&mut self, bytes: u64) -> bool {
+        if bytes > self.bytes {
+            return self.request(Some(bytes));
+        }
+        self.set(bytes);
+        true
+    }
+
+    fn request(&mut self, size: Option<u64>) -> bool {
+        let (objects, bytes) = (&self.objects, size.unwrap_or(0));
+        let needs_room = !self.is_replacement && !size.is_some_and(|size| objects.is_small(size));
+        let is_full = needs_room && objects.is_full_for_layers(Some(self.group), self.bytes);
+        if objects.is_closed() || objects.is_too_large(bytes) || is_full {
+            return false;
+        }
+        self.set(bytes);
+        true
+    }
+
+    fn set(&mut self, bytes: u64) {
         let mut reserved = self.objects.reserved();
         let own = reserved.entry(self.group).or_default();
         *own = *own - self.bytes + bytes;
@@ -142,7 +157,7 @@ impl StoreReservation {
 impl Drop for StoreReservation {
     fn drop(&mut self) {
         let bytes = self.bytes;
-        self.resize(0);
+        self.set(0);
         let objects = &self.objects;
         // Until the next check, the object counts as stored.
         objects.used.fetch_add(bytes, Ordering::Relaxed);
@@ -163,11 +178,12 @@ mod tests {
     #[test]
     fn an_object_whose_size_is_learned_later_counts() {
         let objects = store(1000);
-        let mut reservation = objects.reserve(GroupId(1), None, false).unwrap();
-        reservation.resize(960);
-        assert!(objects.reserve(GroupId(1), Some(10), false).is_none(), "it is being stored");
-        drop(reservation);
-        assert!(objects.is_full(), "it is stored");
+        let [mut first, mut second, mut third] = [(); 3].map(|()| objects.reserve(GroupId(1), None, false).unwrap());
+        assert!(first.resize(480) && second.resize(480) && second.resize(490));
+        assert!(!second.resize(501), "more than half of the store");
+        assert!(!third.resize(10), "the others are being stored");
+        drop((first, second));
+        assert!(objects.is_full(), "they are stored");
         objects.set_limit(Some(1000), 0);
         assert!(!objects.is_full());
     }

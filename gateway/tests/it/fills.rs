@@ -1,5 +1,7 @@
 //! One download serves any number of clients, whatever they do.
 
+use std::os::unix::fs::FileExt as _;
+
 use reqwest::Method;
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::Image;
@@ -194,4 +196,27 @@ async fn requests_to_a_silent_upstream_do_not_delay_those_to_others() {
         answer = world.get(&path) => answer,
     };
     assert_eq!(answer.digest(), image.digest());
+}
+
+#[tokio::test]
+async fn a_slow_client_of_a_download_gets_no_bytes_that_were_changed_in_the_store() {
+    const FORGED: &[u8] = b"forged by a writer of the store";
+    // Beyond the buffers of the connection, and before the end that a download keeps in memory.
+    const AT: usize = 20_000_000;
+    let world = World::start().await;
+    let image = Image::builder(40).layers(&[24_000_000]).build();
+    world.upstream().push("a", "x", &image);
+    let layer = image.layers()[0].digest();
+    let mut slow = world.begin(&blob("a", layer)).await;
+    world.settle(layer).await;
+    let name = world.files().into_iter().find(|name| !name.ends_with(".sums")).unwrap();
+    let object = std::fs::File::options().write(true).open(world.folder.path().join("blobs/sha256").join(name));
+    object.unwrap().write_all_at(FORGED, AT as u64).unwrap();
+
+    let mut received = Vec::new();
+    while let Ok(Some(piece)) = slow.chunk().await {
+        received.extend_from_slice(&piece);
+    }
+    assert_ne!(received.get(AT..AT + FORGED.len()), Some(FORGED));
+    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer, "its next attempt succeeds");
 }

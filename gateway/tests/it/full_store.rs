@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::domain::command::{Command, CreateRegistry};
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::object::StorageQuery;
@@ -16,7 +17,7 @@ use crate::prefetch::{pull_manifest, pushed, settle_all};
 use crate::world::{World, blob, eventually, manifest};
 
 /// Waits until the store takes less than 92 % of its budget.
-async fn until_evicted(world: &World, budget: u64) {
+pub(crate) async fn until_evicted(world: &World, budget: u64) {
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
     let used = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.bytes();
     eventually("there is room in the store", async || used().await < budget / 100 * 92).await;
@@ -109,4 +110,21 @@ async fn a_group_takes_no_images_in_use_from_another() {
     }
     world.get(&blob("quiet", &layer(&quiet))).await;
     assert_eq!(world.upstream().counters().blob_gets(&layer(&quiet)), 1, "it is still stored");
+}
+
+#[tokio::test]
+async fn a_layer_that_no_manifest_announces_takes_at_most_half_of_the_store() {
+    const BUDGET: u64 = 20_000_000;
+    // The upstream states the size, or not even that.
+    for faults in [vec![], vec![Fault::new(Effect::Chunked).on(Kind::BlobGet)]] {
+        let mut world = World::with_budget(BUDGET).await;
+        world.upstream().set_faults(faults);
+        let image = pushed(&world, "a", 600, &[BUDGET / 10, BUDGET / 4 * 3]);
+        for layer in image.layers() {
+            assert_eq!(world.get(&blob("a", layer.digest())).await.digest(), layer.digest());
+        }
+        world.stop().await;
+        assert!(world.is_recorded(image.layers()[0].digest()).await);
+        assert!(!world.is_recorded(image.layers()[1].digest()).await);
+    }
 }

@@ -9,7 +9,6 @@
 //! Serving readers has priority. If the store takes no more bytes, the spool continues in an unnamed file. If that
 //! fails too, nothing is kept and the download runs at the pace of its readers.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +22,7 @@ use tracing::warn;
 use super::Fill;
 use super::error::FillError;
 use super::spool::{Spool, SpoolError, failed};
+use super::spool_file::{SpoolFile, UnnamedFile};
 use crate::log_limit::LogLimit;
 
 static REFUSED: LogLimit = LogLimit::new();
@@ -49,7 +49,7 @@ pub(in crate::fetch) struct VerifiedContent {
 /// Where the bytes are written that do not fit in memory.
 enum SpoolTarget {
     /// An unnamed file, created by the first write.
-    Unnamed(Option<Arc<File>>),
+    Unnamed(Option<Arc<UnnamedFile>>),
     /// The store's staged file.
     Store(Box<Staged>),
     /// No file can be written.
@@ -233,7 +233,7 @@ impl HashWorker {
             match self.write_here(spool, pieces) {
                 Ok(file) => {
                     self.written += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
-                    return spool.written(&file, self.written);
+                    return spool.written(file, self.written);
                 }
                 Err(error) => self.target = self.next_target(&error),
             }
@@ -241,18 +241,18 @@ impl HashWorker {
         spool.unback();
     }
 
-    fn write_here(&mut self, spool: &Spool, pieces: &[Bytes]) -> Result<Arc<File>, SpoolError> {
+    fn write_here(&mut self, spool: &Spool, pieces: &[Bytes]) -> Result<Arc<dyn SpoolFile>, SpoolError> {
         match &mut self.target {
             SpoolTarget::Store(staged) => {
                 let written = pieces.iter().try_for_each(|piece| staged.write(piece));
-                written.map_err(failed("writing the store's file")).map(|()| staged.file())
+                written.map_err(failed("writing the store's file")).map(|()| staged.file() as _)
             }
             SpoolTarget::Unnamed(file) => {
                 let file = match file {
                     Some(file) => file,
                     None => file.insert(spool.unnamed_file()?),
                 };
-                spool.write(file, pieces, self.written).map(|()| Arc::clone(file))
+                spool.write(file, pieces, self.written).map(|()| Arc::clone(file) as _)
             }
             SpoolTarget::Nowhere => Err(SpoolError::Unread),
         }

@@ -17,6 +17,7 @@
 //! | `admitted_readers` | which other repositories may read a running download |
 //! | `intake` | hashes and writes the bytes in batches; what happens when the store or the disk is full |
 //! | [`spool`] | the bytes in memory or in a temporary file, and how all downloads share memory |
+//! | `spool_file` | the files of a spool, and how much of the disk a group may take for them |
 //! | `spool_window` | which bytes of a spool stay in memory, and which readers are too slow to wait for |
 //! | `upstream_body` | when a body that broke off is resumed, and which sizes are errors |
 //! | `retry_budget` | how often and after which pauses a download is resumed, and when it gives up |
@@ -30,6 +31,7 @@ pub(super) mod priority;
 mod progress;
 pub(super) mod retry_budget;
 pub mod spool;
+mod spool_file;
 mod spool_window;
 pub(super) mod upstream_body;
 
@@ -255,17 +257,17 @@ impl Fill {
         }
     }
 
+    /// Waits until the number of received bytes meets a condition.
+    pub(super) async fn until_received(&self, mut holds: impl FnMut(u64) -> bool) {
+        drop(self.progress.subscribe().wait_for(|progress| holds(progress.received)).await);
+    }
+
     /// Waits until the blob is stored, and reports the received bytes meanwhile. Returns whether it was stored.
     pub(super) async fn until_stored(&self, received: impl Fn(u64)) -> bool {
-        let mut progress = self.progress.subscribe();
-        let report = async {
-            loop {
-                received(progress.borrow_and_update().received);
-                if progress.changed().await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-            }
-        };
+        let report = self.until_received(|bytes| {
+            received(bytes);
+            false
+        });
         tokio::select! {
             result = self.storage_result() => {
                 let is_stored = matches!(self.progress.borrow().state, FillState::AlreadyStored(_));

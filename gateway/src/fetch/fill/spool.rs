@@ -8,8 +8,6 @@
 //!
 //! Memory is bounded by [`limits::SPOOL_MEMORY_PER_FILL`] per spool, and by a common budget over all spools.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -17,11 +15,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_proto::domain::entry::ObjectKey;
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::offload::offload;
 use roadstead_storage::floor::FreeSpaceFloor;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::spool_file::{SpoolFile, SpoolFolder, UnnamedFile};
 use super::spool_window::{KEPT_BYTES, ReaderPosition, SHARE_BYTES, SpoolState};
 use crate::stored_objects::StoredRead;
 
@@ -55,8 +55,7 @@ pub(super) fn failed(action: &'static str) -> impl FnOnce(std::io::Error) -> Spo
 /// The folder for spool files, and the memory budget that all spools share.
 #[derive(Debug, Clone)]
 pub struct SpoolSpace {
-    folder: PathBuf,
-    floor: FreeSpaceFloor,
+    folder: Arc<SpoolFolder>,
     /// One permit per KiB.
     memory: Arc<Semaphore>,
     /// One permit per byte that readers have got and clients have not read.
@@ -81,12 +80,12 @@ impl SpoolSpace {
     pub fn new(folder: PathBuf, floor: FreeSpaceFloor, memory: u64) -> Self {
         let permits = usize::try_from(memory / 1024).unwrap_or(Semaphore::MAX_PERMITS).min(Semaphore::MAX_PERMITS);
         let unread = Arc::new(Semaphore::new(UNREAD_BYTES_MAX));
-        Self { folder, floor, memory: Arc::new(Semaphore::new(permits)), unread }
+        Self { folder: Arc::new(SpoolFolder::new(folder, floor)), memory: Arc::new(Semaphore::new(permits)), unread }
     }
 
-    /// Creates an empty spool.
-    pub fn spool(&self) -> Spool {
-        Spool { space: self.clone(), state: Mutex::default(), room: Notify::new(), stored: OnceLock::new() }
+    /// Creates an empty spool for a download of `group`.
+    pub fn spool(&self, group: GroupId) -> Spool {
+        Spool { space: self.clone(), group, state: Mutex::default(), room: Notify::new(), stored: OnceLock::new() }
     }
 }
 
@@ -95,6 +94,7 @@ impl SpoolSpace {
 #[derive(Debug)]
 pub struct Spool {
     space: SpoolSpace,
+    group: GroupId,
     state: Mutex<SpoolState>,
     /// Notified when a reader of an unbacked spool has advanced.
     room: Notify,
@@ -165,23 +165,17 @@ impl Spool {
     ///
     /// # Errors
     /// If the folder takes no file, or its disk has no room.
-    pub fn unnamed_file(&self) -> Result<Arc<File>, SpoolError> {
-        let create = || {
-            let file = tempfile::tempfile_in(&self.space.folder)?;
-            self.space.floor.admit(&file, 0)?;
-            Ok(Arc::new(file))
-        };
-        create().map_err(failed("creating the spool file"))
+    pub fn unnamed_file(&self) -> Result<Arc<UnnamedFile>, SpoolError> {
+        self.space.folder.create(self.group).map(Arc::new).map_err(failed("creating the spool file"))
     }
 
     /// Writes `pieces` into a file from [`Spool::unnamed_file`], starting at offset `at`. Blocks.
     ///
     /// # Errors
     /// If writing fails, or the disk has no room.
-    pub fn write(&self, file: &File, pieces: &[Bytes], mut at: u64) -> Result<(), SpoolError> {
+    pub fn write(&self, file: &UnnamedFile, pieces: &[Bytes], mut at: u64) -> Result<(), SpoolError> {
         let mut write = |piece: &Bytes| {
-            self.space.floor.admit(file, piece.len() as u64)?;
-            file.write_all_at(piece, at)?;
+            file.write(piece, at)?;
             at += piece.len() as u64;
             Ok(())
         };
@@ -190,11 +184,11 @@ impl Spool {
 
     /// Notes that the files hold everything before `in_file`, the latest part of it in `file`. Older pieces leave
     /// memory.
-    pub fn written(&self, file: &Arc<File>, in_file: u64) {
+    pub fn written(&self, file: Arc<dyn SpoolFile>, in_file: u64) {
         let mut state = self.state();
         let from = state.in_file;
-        if state.files.last().is_none_or(|(_, last)| !Arc::ptr_eq(last, file)) {
-            state.files.push((from, Arc::clone(file)));
+        if state.files.last().is_none_or(|(_, last)| !Arc::ptr_eq(last, &file)) {
+            state.files.push((from, file));
         }
         state.in_file = in_file;
         state.settle();
@@ -319,7 +313,7 @@ impl SpoolReader {
         // Allocated on this thread: allocators cache memory per thread, and hundreds of threads read files.
         let mut buffer = vec![0; usize::try_from((end - offset).min(most)).unwrap_or_default()];
         let read = offload(move || {
-            file.read_exact_at(&mut buffer, offset).map_err(failed("reading the spool file"))?;
+            file.read(&mut buffer, offset).map_err(failed("reading the spool file"))?;
             Ok(Bytes::from(buffer))
         });
         let bytes: Bytes = read.await.map_err(|error| failed("reading the spool file")(error.into()))??;

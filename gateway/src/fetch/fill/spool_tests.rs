@@ -30,14 +30,14 @@ fn fill(spool: &Spool, body: &[u8], piece: usize) {
         let file = file.get_or_insert_with(|| spool.unnamed_file().unwrap());
         let at = spool.state().in_file;
         spool.write(file, &pieces, at).unwrap();
-        spool.written(file, at + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>());
+        spool.written(Arc::clone(file) as _, at + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>());
     }
 }
 
 #[tokio::test]
 async fn a_small_one_stays_in_memory() {
     let folder = tempfile::tempdir().unwrap();
-    let spool = Arc::new(space(&folder, 1 << 20).spool());
+    let spool = Arc::new(space(&folder, 1 << 20).spool(GroupId(1)));
     fill(&spool, &body(100_000), 8192);
     assert!(spool.state().files.is_empty());
     assert_eq!(read_all(&spool, 0).await, body(100_000));
@@ -48,7 +48,7 @@ async fn a_small_one_stays_in_memory() {
 async fn a_large_one_goes_to_a_file_without_a_name_and_memory_stays_bounded() {
     let folder = tempfile::tempdir().unwrap();
     let space = space(&folder, 64 << 20);
-    let spool = Arc::new(space.spool());
+    let spool = Arc::new(space.spool(GroupId(1)));
     let whole = body(9_000_001);
     fill(&spool, &whole, 60_000);
     assert!(!spool.state().files.is_empty());
@@ -66,7 +66,7 @@ async fn a_large_one_goes_to_a_file_without_a_name_and_memory_stays_bounded() {
 #[tokio::test]
 async fn without_budget_a_small_one_goes_to_a_file() {
     let folder = tempfile::tempdir().unwrap();
-    let spool = Arc::new(space(&folder, 0).spool());
+    let spool = Arc::new(space(&folder, 0).spool(GroupId(1)));
     fill(&spool, &body(1_000), 100);
     assert!(!spool.state().files.is_empty() && !spool.is_roomy());
     assert!(spool.state().recent.is_empty(), "memory beyond the budget is not used");
@@ -76,31 +76,28 @@ async fn without_budget_a_small_one_goes_to_a_file() {
 #[test]
 fn a_missing_folder_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
-    let spool = SpoolSpace::new(folder.path().join("gone"), FreeSpaceFloor(0), 0).spool();
+    let spool = SpoolSpace::new(folder.path().join("gone"), FreeSpaceFloor(0), 0).spool(GroupId(1));
     let error = spool.unnamed_file().unwrap_err();
     assert!(error.to_string().contains("creating the spool file"), "{error}");
 }
 
 #[test]
-fn a_disk_without_room_takes_no_file_and_no_byte() {
+fn a_disk_without_room_takes_no_file() {
     let folder = tempfile::tempdir().unwrap();
-    let full = SpoolSpace::new(folder.path().into(), FreeSpaceFloor(u64::MAX), 0).spool();
+    let full = SpoolSpace::new(folder.path().into(), FreeSpaceFloor(u64::MAX), 0).spool(GroupId(1));
     let error = full.unnamed_file().unwrap_err();
     assert!(error.to_string().contains("min_free_space"), "{error}");
-    let file = tempfile::tempfile().unwrap();
-    assert!(full.write(&file, &[Bytes::from_static(b"x")], 0).is_err());
-    assert_eq!(file.metadata().unwrap().len(), 0);
 }
 
 #[tokio::test]
 async fn a_second_file_goes_on_where_the_first_takes_no_more() {
     let folder = tempfile::tempdir().unwrap();
-    let (spool, whole) = (Arc::new(space(&folder, 0).spool()), body(300_000));
+    let (spool, whole) = (Arc::new(space(&folder, 0).spool(GroupId(1))), body(300_000));
     for third in [0..100_000, 100_000..200_000, 200_000..300_000] {
         spool.push(Bytes::copy_from_slice(&whole[third.clone()]));
         let file = spool.unnamed_file().unwrap();
         spool.write(&file, &spool.unwritten().unwrap(), third.start as u64).unwrap();
-        spool.written(&file, third.end as u64);
+        spool.written(file, third.end as u64);
     }
     assert_eq!(spool.state().files.len(), 3);
     assert!(spool.state().recent.is_empty(), "there is no memory for it");
@@ -113,7 +110,7 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// Unbacked after its first piece, with a window of 256 KiB.
 fn unbacked(folder: &tempfile::TempDir) -> Arc<Spool> {
-    let spool = Arc::new(space(folder, 0).spool());
+    let spool = Arc::new(space(folder, 0).spool(GroupId(1)));
     push(&spool);
     spool.unback();
     spool

@@ -1,13 +1,14 @@
 //! The bytes and readers of a spool: which bytes stay in memory, and which readers are too slow to wait for.
 
 use std::collections::{HashMap, VecDeque};
-use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_proto::domain::limits;
 use tokio::sync::OwnedSemaphorePermit;
+
+use super::spool_file::SpoolFile;
 
 /// Memory that a spool with a file keeps from the common budget: its window, and 1 MiB for batches being written.
 /// Smaller than [`limits::SPOOL_MEMORY_PER_FILL`] by more than one piece, so that a spool has this much when it
@@ -31,7 +32,7 @@ pub(super) struct SpoolState {
     /// Number of bytes that the files hold. Later bytes are in `recent`, or dropped if the spool is unbacked.
     pub(super) in_file: u64,
     /// Each file holds the bytes from its offset up to the offset of the next file, at their position in the body.
-    pub(super) files: Vec<(u64, Arc<File>)>,
+    pub(super) files: Vec<(u64, Arc<dyn SpoolFile>)>,
     /// The body does not fit into the memory available to it.
     pub(super) outgrown: bool,
     /// No file can be written.
@@ -68,7 +69,7 @@ impl SpoolState {
     }
 
     /// The file that holds the byte at `offset`, and the offset at which its bytes end.
-    pub(super) fn file(&self, offset: u64) -> Option<(Arc<File>, u64)> {
+    pub(super) fn file(&self, offset: u64) -> Option<(Arc<dyn SpoolFile>, u64)> {
         let after = self.files.partition_point(|(from, _)| *from <= offset);
         let end = self.files.get(after).map_or(self.in_file, |(from, _)| *from);
         let (_, file) = self.files.get(after.checked_sub(1)?)?;
