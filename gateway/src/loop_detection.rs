@@ -18,7 +18,15 @@ const CLUSTERS_MAX: usize = 8;
 pub const CLUSTER_NAME_PREFIX: &str = "roadstead-";
 
 tokio::task_local! {
-    static PASSED_CLUSTERS: Option<HeaderValue>;
+    static PASSED_CLUSTERS: Option<PassedClusters>;
+}
+
+/// The clusters that a request has passed through.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct PassedClusters {
+    pub(crate) names: HeaderValue,
+    /// Whether this cluster is one of them.
+    pub(crate) has_returned: bool,
 }
 
 /// The names by which a cluster recognises itself. The first one is in its requests; the others are former names.
@@ -38,7 +46,7 @@ impl ClusterNames {
     ///
     /// An upstream may be another registry of this cluster. So a request may return once, but directly: a way back over
     /// another cluster always is a loop.
-    pub(crate) fn passed(&self, headers: &HeaderMap) -> Result<Option<HeaderValue>, LoopDetected> {
+    pub(crate) fn passed(&self, headers: &HeaderMap) -> Result<Option<PassedClusters>, LoopDetected> {
         if !headers.contains_key(&CDN_LOOP) {
             return Ok(None);
         }
@@ -52,7 +60,8 @@ impl ClusterNames {
         if clusters.len() > CLUSTERS_MAX || returns > 1 || (returns == 1 && !returned_directly) {
             return Err(LoopDetected);
         }
-        Ok(HeaderValue::from_str(&clusters.join(", ")).ok().filter(|clusters| !clusters.is_empty()))
+        let names = HeaderValue::from_str(&clusters.join(", ")).ok().filter(|names| !names.is_empty());
+        Ok(names.map(|names| PassedClusters { names, has_returned: returns > 0 }))
     }
 
     /// The value of `CDN-Loop` for a request to an upstream: what the client's request has passed through, and this
@@ -60,7 +69,7 @@ impl ClusterNames {
     pub(crate) fn header(&self) -> Option<HeaderValue> {
         let own = self.0.first()?;
         let passed = passed_clusters();
-        let passed = passed.as_ref().and_then(|passed| passed.to_str().ok());
+        let passed = passed.as_ref().and_then(|passed| passed.names.to_str().ok());
         HeaderValue::from_str(&passed.map_or_else(|| own.clone(), |passed| format!("{passed}, {own}"))).ok()
     }
 }
@@ -71,17 +80,20 @@ fn is_cluster_name(name: &str) -> bool {
 }
 
 /// Handles a request that has passed through these clusters.
-pub(crate) fn passed_through<F: Future>(clusters: HeaderValue, answer: F) -> TaskLocalFuture<Option<HeaderValue>, F> {
+pub(crate) fn passed_through<F: Future>(
+    clusters: PassedClusters,
+    answer: F,
+) -> TaskLocalFuture<Option<PassedClusters>, F> {
     PASSED_CLUSTERS.scope(Some(clusters), answer)
 }
 
 /// The clusters that the current request has passed through.
-pub(crate) fn passed_clusters() -> Option<HeaderValue> {
+pub(crate) fn passed_clusters() -> Option<PassedClusters> {
     PASSED_CLUSTERS.try_with(Clone::clone).ok().flatten()
 }
 
 /// Wraps work for a request that continues in a task of its own, and may send requests to upstreams.
-pub(crate) fn carried<F: Future>(work: F) -> TaskLocalFuture<Option<HeaderValue>, F> {
+pub(crate) fn carried<F: Future>(work: F) -> TaskLocalFuture<Option<PassedClusters>, F> {
     PASSED_CLUSTERS.scope(passed_clusters(), work)
 }
 
@@ -96,7 +108,7 @@ mod tests {
     fn passed(lines: &[&str]) -> Result<Option<String>, LoopDetected> {
         let headers = lines.iter().map(|line| (CDN_LOOP, HeaderValue::from_str(line).unwrap())).collect();
         let passed = ClusterNames::new(vec![OWN.into(), FORMER.into()]).passed(&headers)?;
-        Ok(passed.map(|clusters| clusters.to_str().unwrap().to_owned()))
+        Ok(passed.map(|clusters| clusters.names.to_str().unwrap().to_owned()))
     }
 
     #[test]
@@ -118,7 +130,8 @@ mod tests {
         let names = ClusterNames::new(vec![OWN.into(), FORMER.into()]);
         assert_eq!(names.header().unwrap(), OWN);
         let task = async { tokio::spawn(carried(async move { names.header() })).await.unwrap() };
-        let header = passed_through(HeaderValue::from_static(OTHER), task).await;
+        let passed = PassedClusters { names: HeaderValue::from_static(OTHER), has_returned: false };
+        let header = passed_through(passed, task).await;
         assert_eq!(header.unwrap(), format!("{OTHER}, {OWN}"));
     }
 }

@@ -11,11 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use http::HeaderValue;
 use roadstead_proto::domain::registry::GroupId;
 
 use crate::concurrency::{Requester, Requesters};
-use crate::loop_detection;
+use crate::loop_detection::{self, PassedClusters};
 
 /// The work ended without a result: it panicked, or the runtime is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +34,7 @@ type FlightResult<V> = Shared<BoxFuture<'static, Result<V, Abandoned>>>;
 
 /// Requests that came on different ways through other clusters do not share work, because its result may be that the way is
 /// a loop.
-type FlightKey<K> = (K, Option<HeaderValue>);
+type FlightKey<K> = (K, Option<PassedClusters>);
 
 type Flights<K, V> = HashMap<FlightKey<K>, (FlightResult<V>, Requesters)>;
 
@@ -165,7 +164,7 @@ mod tests {
     async fn requests_on_different_ways_share_no_result() {
         let flights = SingleFlight::<u8, &str>::default();
         let direct = flights.run(1, || async { "served" });
-        let forged = HeaderValue::from_static("roadstead-00000000000000aa");
+        let forged = PassedClusters { names: "roadstead-00000000000000aa".parse().unwrap(), has_returned: false };
         let forged = loop_detection::passed_through(forged, flights.run(1, || async { "a loop" }));
         let (forged, direct) = tokio::join!(forged, direct);
         assert_eq!((forged.unwrap().0, direct.unwrap().0), ("a loop", "served"));

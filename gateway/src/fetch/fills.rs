@@ -163,7 +163,7 @@ impl Fills {
 
     /// Removes a fill from the running ones, unless another one has replaced it.
     pub(super) fn remove(&self, fill: &Arc<Fill>) {
-        let (mut running, key) = (self.running(), key(fill.target()));
+        let (mut running, key) = (self.running(), (fill.source.clone(), fill.digest()));
         if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, fill)) {
             running.remove(&key);
         }

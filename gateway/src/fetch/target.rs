@@ -5,11 +5,11 @@ use std::sync::Arc;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::EntryRef;
 use roadstead_proto::domain::image::{Reference, RepositoryName};
-use roadstead_proto::domain::lease::LeaseKey;
-use roadstead_proto::domain::registry::{RegionId, UpstreamId};
-use roadstead_proto::domain::upstream::SourceId;
+use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_proto::domain::upstream::{Base, SourceId};
 
 use crate::concurrency::Requester;
+use crate::loop_detection;
 use crate::meta::snapshot::UpstreamView;
 
 /// A blob of a repository at an upstream.
@@ -43,13 +43,17 @@ impl BlobTarget {
         }
     }
 
-    /// Running downloads are shared by source and digest.
+    /// The source of the download that the current request joins or starts. Running downloads and their leases are shared by source and
+    /// digest.
+    ///
+    /// A request that came back to this cluster may be that of a download, which must not wait for itself. Such requests share
+    /// downloads only with each other, and the requests of these downloads are refused if they come back too.
     pub(super) fn source(&self) -> SourceId {
-        self.view.upstream.settings.content_source()
-    }
-
-    /// The key of the lease on its download.
-    pub(super) fn lease_key(&self, region: &RegionId) -> LeaseKey {
-        LeaseKey::Fill { region: region.clone(), source: self.source(), digest: self.digest }
+        let mut source = self.view.upstream.settings.content_source();
+        if loop_detection::passed_clusters().is_some_and(|passed| passed.has_returned) {
+            // The URL of an upstream has no fragment.
+            source.base = Base::from_stored(format!("{}#returned", source.base.as_str()));
+        }
+        source
     }
 }

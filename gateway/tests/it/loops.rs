@@ -1,7 +1,7 @@
 //! Upstreams that lead back to the same cluster, directly or over another one.
 
 use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::Config;
+use roadstead_loadtest::registry::{Config, Fault, Kind};
 use roadstead_proto::domain::command::{Command, CreateRegistry};
 use roadstead_proto::domain::registry::{GroupRef, RegistryId, UpstreamId};
 use roadstead_proto::domain::upstream::UpstreamSettings;
@@ -91,4 +91,15 @@ async fn clusters_may_be_upstreams_of_each_other_unless_they_form_a_loop() {
     assert_eq!(status(&regional, &manifest("c", "x")).await, 508);
     let caused = pulls(&regional).await + pulls(&central).await - before;
     assert!(caused < 20, "{caused} requests");
+}
+
+#[tokio::test]
+async fn a_blob_that_is_redirected_back_does_not_wait_for_its_own_download() {
+    let world = World::start().await;
+    let second = world.second_gateway().await;
+    let [one, other] = ["1", "2"].map(|digit| blob("a", &format!("sha256:{}", digit.repeat(64))));
+    for (path, target) in [(&one, world.url(&one)), (&other, second.url(&other))] {
+        world.upstream().set_faults([Fault::redirect_to(&target).on(Kind::BlobGet)]);
+        assert_eq!(status(&world, path).await, 508, "{target}");
+    }
 }

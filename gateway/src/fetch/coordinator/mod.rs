@@ -281,7 +281,7 @@ impl Coordinator {
     }
 
     pub(super) fn lease_key(&self, fill: &Fill) -> LeaseKey {
-        fill.target().lease_key(self.session.region())
+        LeaseKey::Fill { region: self.session.region().clone(), source: fill.source.clone(), digest: fill.digest() }
     }
 
     /// Finds another gateway of the region that works on the blob without a lease.

@@ -49,6 +49,7 @@ use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_proto::domain::upstream::SourceId;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -95,6 +96,7 @@ impl Drop for FollowerGuard {
 pub(super) struct Fill {
     /// The request that started the fill.
     target: BlobTarget,
+    pub(super) source: SourceId,
     /// The cache generation when the blob was requested. After a later purge, the result is not cached.
     generation: CacheGeneration,
     priority: FillPriority,
@@ -141,6 +143,7 @@ impl Fill {
         let progress = FillProgress { state: FillState::Pending, received: 0, released: 0 };
         Self {
             requesters: Requesters::new(target.requester.clone()),
+            source: target.source(),
             target,
             generation,
             priority,
