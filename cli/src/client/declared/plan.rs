@@ -48,8 +48,8 @@ pub(crate) enum PlanError {
              `{{ group = \"GROUP\", name = \"NAME\" }}` for an upstream of another group"
     )]
     Unknown { registry: String, upstream: String },
-    /// No registry lists the new upstream.
-    #[error("{0} is new, and no registry of the file lists it; add it to the `upstreams` of one")]
+    /// No registry of its group lists the new upstream.
+    #[error("{0} is new, and no registry of its group lists it; add it to the `upstreams` of one")]
     Unlisted(String),
     /// Clients without a token could pull from an upstream of another group.
     #[error(
@@ -68,10 +68,11 @@ pub(in super::super) fn plan(desired: &Desired, actual: &Actual, permission: Per
     planner.check_names()?;
     let mut steps = planner.registries()?;
     steps.extend(planner.upstreams()?);
-    let mut created = Vec::new();
+    let (mut created, mut later) = (Vec::new(), Vec::new());
     for index in 0..desired.registries.len() {
-        steps.extend(planner.order(index, &mut created)?);
+        steps.extend(planner.order(index, &mut created, &mut later)?);
     }
+    steps.extend(later);
     for (index, upstream) in desired.upstreams.iter().enumerate() {
         if planner.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
             return Err(PlanError::Unlisted(actual.object("upstream", &upstream.group, &upstream.name)));
@@ -163,18 +164,25 @@ impl Planner<'_> {
         Ok(steps)
     }
 
+    /// The name of an upstream, if it belongs to another group than the registry.
+    fn foreign(&self, registry: &file::Registry, upstream: Ref) -> Option<String> {
+        let (group, name) = match upstream {
+            Ref::Known(id) => {
+                let known = self.actual.upstreams.iter().find(|upstream| upstream.id() == id)?;
+                (known.group().to_string(), known.name())
+            }
+            Ref::New(index) => (self.desired.upstreams[index].group.clone(), &*self.desired.upstreams[index].name),
+        };
+        let is_foreign = self.actual.normalized(&group) != self.actual.normalized(&registry.group);
+        is_foreign.then(|| self.actual.object("upstream", &group, name))
+    }
+
     /// The line for an upstream of another group that clients without a token can pull from, once the registry allows anonymous
     /// pulls and uses it.
     fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>, PlanError> {
-        let Ref::Known(id) = upstream else { return Ok(None) };
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let is_open = registry.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
-        let found = self.actual.upstreams.iter().find(|upstream| upstream.id() == id);
-        let Some(upstream) = found.filter(|one| is_open && self.actual.group(&registry.group) != Some(one.group()))
-        else {
-            return Ok(None);
-        };
-        let upstream = self.actual.object("upstream", &upstream.group().to_string(), upstream.name());
+        let Some(upstream) = self.foreign(registry, upstream).filter(|_| is_open) else { return Ok(None) };
         if self.permission.open_shared_upstreams {
             return Ok(Some(format!("clients without a token can pull from {upstream}, with its password")));
         }
@@ -241,8 +249,9 @@ impl Planner<'_> {
         Ok(true)
     }
 
-    /// Makes the upstream list of a registry match the declared one.
-    fn order(&self, index: usize, created: &mut Vec<usize>) -> Result<Vec<Step>, PlanError> {
+    /// Makes the upstream list of a registry match the declared one. An upstream belongs to the group of the registry that creates
+    /// it. So links to new upstreams of other groups, and the moves after them, are left for `later`.
+    fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>, PlanError> {
         let registry = &self.desired.registries[index];
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
         let object = self.actual.object("registry", &registry.group, &registry.name);
@@ -270,21 +279,24 @@ impl Planner<'_> {
             let registry = current.map_or(0, |current| current.id());
             steps.push(Step { action: Action::Unlink { registry, link: link.id }, lines });
         }
-        for (upstream, name) in &desired {
+        let is_late = |upstream: &Ref| matches!(upstream, Ref::New(_)) && self.foreign(registry, *upstream).is_some();
+        let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));
+        for (upstream, name) in early.iter().chain(&late) {
             if order.contains(upstream) {
                 continue;
             }
             order.push(*upstream);
             let line = format!("+ {object}: upstream {}", shown(name));
-            let step = match upstream {
+            match upstream {
+                _ if is_late(upstream) => later.push(self.link(registry, target, *upstream, line)?),
                 Ref::New(index) if !created.contains(index) => {
                     created.push(*index);
-                    self.create(*index, target, line)?
+                    steps.push(self.create(*index, target, line)?);
                 }
-                _ => self.link(registry, target, *upstream, line)?,
-            };
-            steps.push(step);
+                _ => steps.push(self.link(registry, target, *upstream, line)?),
+            }
         }
+        let moves = if late.is_empty() { &mut steps } else { later };
         for (index, (upstream, name)) in desired.iter().enumerate() {
             if order[index] == *upstream {
                 continue;
@@ -292,7 +304,7 @@ impl Planner<'_> {
             order.retain(|other| other != upstream);
             order.insert(index, *upstream);
             let lines = vec![format!("~ {object}: upstream {} is number {}", shown(name), index + 1)];
-            steps.push(Step {
+            moves.push(Step {
                 action: Action::Move { registry: target, upstream: *upstream, position: index + 1 },
                 lines,
             });

@@ -188,7 +188,7 @@ fn ambiguous_files_are_rejected() {
         (format!("{HUB}{HUB}"), actual(), "the file declares upstream default/hub twice"),
         (format!("{HUB}{HUB}group = '1'"), actual(), "the file declares upstream default/hub twice"),
         (HUB.to_owned(), twins, "upstream default/hub is ambiguous"),
-        (MCR.to_owned(), actual(), "upstream default/mcr is new, and no registry of the file lists it"),
+        (MCR.to_owned(), actual(), "upstream default/mcr is new, and no registry of its group lists it"),
         (
             "[[registry]]\nname = 'ci'\nupstreams = ['absent']".to_owned(),
             actual(),
@@ -375,4 +375,16 @@ fn anonymous_pulls_from_an_upstream_of_another_group_need_a_confirmation() {
     // The other way round: it uses the upstream already.
     actual.registries[0] = registry(7, 1, "ci", &[(11, 1), (13, 3)]);
     assert!(refused("[[registry]]\nname = 'ci'\nanonymous_pull = true", &actual).starts_with(opens));
+}
+
+#[test]
+fn a_new_upstream_is_created_by_a_registry_of_its_own_group() {
+    let guest = "[[registry]]\nname = 'guest'\ngroup = 'a/b'\nupstreams = [{ group = 'default', name = 'mcr' }]\n";
+    let owner = "[[registry]]\nname = 'ci'\nupstreams = ['hub', 'quay', 'mcr']\n";
+    let Plan(steps) = planned(&format!("{guest}{owner}{MCR}"), &actual(), Permission::default());
+    assert!(matches!(steps[1].action, Action::CreateUpstream { registry: Ref::Known(7), .. }));
+    assert!(matches!(steps[2].action, Action::Link { registry: Ref::New(0), upstream: Ref::New(0), .. }));
+    assert!(refused(&format!("{guest}{MCR}"), &actual()).contains("no registry of its group lists it"));
+    let open = format!("{guest}anonymous_pull = true\n{owner}{MCR}");
+    assert!(refused(&open, &actual()).contains("--open-shared-upstreams"));
 }
