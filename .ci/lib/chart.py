@@ -34,6 +34,7 @@ EVERYTHING = {
         "entries_per_group": 3000000,
         "storage": {"azure": {"account": "example", "container": "images"}},
         "upstream": [{"name": "quay", "url": "https://quay.io", "rules": [{"effect": "deny", "image": "test/**"}]}],
+        "upstream_connection": [{"host": "quay.io", "http": "1.1", "client_certificate_groups": [2]}],
     },
     "certManager": True,
     "existingSecret": "existing",
@@ -191,6 +192,7 @@ def test_settings_reach_the_gateways(_):
     assert config["public_url"] == "https://images.example.com"
     # Helm has only floating-point numbers.
     assert isinstance(config["entries_per_group"], int)
+    assert isinstance(config["upstream_connection"][0]["client_certificate_groups"][0], int)
     assert config["upstream"][0]["rules"] == [{"effect": "deny", "image": "test/**"}]
 
 

@@ -6,7 +6,11 @@ use roadstead_gateway::upstream::connection::{
     Certificates, ClientIdentity, ConnectionHost, ConnectionHostError, ConnectionSettings, HttpVersion,
     OriginConnection, PemError,
 };
+use roadstead_proto::domain::registry::GroupId;
 use serde::{Deserialize, Serialize};
+
+/// The group that the first start creates.
+const FIRST_GROUP: u64 = 1;
 
 /// One `[[upstream_connection]]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +24,8 @@ pub(crate) struct ConnectionTable {
     client_certificate: Option<PathBuf>,
     /// File with the private key of the client certificate.
     client_key: Option<PathBuf>,
+    /// Numbers of the groups whose upstreams may use the client certificate.
+    client_certificate_groups: Option<Vec<u64>>,
     http: Option<Http>,
 }
 
@@ -82,7 +88,7 @@ pub(crate) fn read(tables: &[ConnectionTable]) -> Result<Vec<OriginConnection>, 
 }
 
 fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConnection, ConnectionError> {
-    let ConnectionTable { host: _, ca, client_certificate, client_key, http } = table;
+    let ConnectionTable { host: _, ca, client_certificate, client_key, client_certificate_groups, http } = table;
     if ca.is_none() && client_certificate.is_none() && client_key.is_none() && http.is_none() {
         return Err(ConnectionError::Nothing(host));
     }
@@ -108,7 +114,8 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
         Some(Http::Http1) => HttpVersion::Http1,
         Some(Http::Http2) => HttpVersion::Http2,
     };
-    Ok(OriginConnection { host, settings: ConnectionSettings { authorities, identity, http } })
+    let groups = client_certificate_groups.as_deref().unwrap_or(&[FIRST_GROUP]).iter().copied().map(GroupId).collect();
+    Ok(OriginConnection { host, groups, settings: ConnectionSettings { authorities, identity, http } })
 }
 
 fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Result<ClientIdentity, ConnectionError> {

@@ -104,7 +104,13 @@ priorityClassName: {{ . }}
   {{- if kindIs "map" $value }}
     {{- include "roadstead.integers" $value }}
   {{- else if kindIs "slice" $value }}
-    {{- range $value }}{{ if kindIs "map" . }}{{ include "roadstead.integers" . }}{{ end }}{{ end }}
+    {{- $items := list }}
+    {{- range $value }}
+      {{- $one := dict "item" . }}
+      {{- include "roadstead.integers" $one }}
+      {{- $items = append $items $one.item }}
+    {{- end }}
+    {{- $_ := set $ $key $items }}
   {{- else if has (typeOf $value) (list "float64" "json.Number") }}
     {{- $_ := set $ $key (int64 $value) }}
   {{- end }}

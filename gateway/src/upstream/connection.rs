@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::network::NetworkPolicy;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use roadstead_proto::domain::registry::GroupId;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -59,6 +60,16 @@ pub struct OriginConnection {
     pub host: ConnectionHost,
     /// Its settings.
     pub settings: ConnectionSettings,
+    /// With a client certificate, only upstreams of these groups may connect to the origin.
+    pub groups: Vec<GroupId>,
+}
+
+impl OriginConnection {
+    /// Whether a request for an upstream of `group` is refused. It is not sent without the certificate instead, because upstreams with
+    /// the same address and account share their content.
+    pub(super) fn refuses(&self, url: &Url, group: GroupId) -> bool {
+        self.settings.identity.is_some() && self.host.is_host_of(url) && !self.groups.contains(&group)
+    }
 }
 
 /// Connection settings of an origin. Two origins with equal settings share a client.

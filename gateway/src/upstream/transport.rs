@@ -344,8 +344,13 @@ impl HttpExchange for ReqwestExchange {
 
 impl ReqwestExchange {
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
-        let HttpRequest { method, url, mut headers, timeout, bulk, referred_by, group: _, ca } = request;
+        let HttpRequest { method, url, mut headers, timeout, bulk, referred_by, group, ca } = request;
         self.resolver.admit(&url).await?;
+        if let Some(group) = group.filter(|group| self.transport.connections.iter().any(|to| to.refuses(&url, *group)))
+        {
+            let remedy = "see client_certificate_groups in its [[upstream_connection]]";
+            return Err(ExchangeError::Connection(format!("group {group} may not use this host ({remedy})")));
+        }
         let is_proxied = |url: &Url| self.proxy(url).is_some();
         let reach = match referred_by {
             None => NetworkReach::of_caller(),

@@ -15,8 +15,9 @@ use roadstead_loadtest::registry::{
     self, Auth, Authority, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth, Upstream,
 };
 
-use roadstead_proto::domain::command::Command;
+use roadstead_proto::domain::command::{Command, CreateRegistry};
 use roadstead_proto::domain::query::Consistency;
+use roadstead_proto::domain::registry::{GroupId, RegistryId};
 use roadstead_proto::domain::upstream::UpstreamSettings;
 use roadstead_proto::meta::MetaStore as _;
 
@@ -39,7 +40,7 @@ fn identity(signed: &Signed) -> Option<ClientIdentity> {
 /// Connection settings for the registry of one upstream only.
 fn only_for(upstream: &Upstream, settings: ConnectionSettings) -> Transport {
     let host = upstream.addr().to_string().parse().unwrap();
-    Transport { connections: vec![OriginConnection { host, settings }], ..to_loopback() }
+    Transport { connections: vec![OriginConnection { host, settings, groups: vec![GroupId(1)] }], ..to_loopback() }
 }
 
 /// The same, with an authority that is trusted for all upstreams.
@@ -187,6 +188,32 @@ async fn the_configured_client_certificate_is_presented() {
         pull(&world, &image).await;
         let counters = world.upstream().counters();
         assert_eq!(counters.client_certificates(), counters.connections());
+    }
+}
+
+#[tokio::test]
+async fn another_group_cannot_use_the_client_certificate() {
+    let (authority, clients) = (authority(), Arc::new(Authority::new("clients")));
+    let tls = Tls { clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
+    let settings =
+        ConnectionSettings { identity: identity(&clients.client("roadstead")), ..ConnectionSettings::default() };
+    let mut world =
+        World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+    let image = pushed(&world);
+    let (group, name) = ("other".parse().unwrap(), "other".parse().unwrap());
+    let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+    world.meta.propose(Command::CreateRegistry(create)).await.unwrap();
+    let settings = UpstreamSettings::new("same", world.upstream().url().parse().unwrap());
+    world.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
+    world.restart().await;
+    let paths = [manifest("a", "x"), manifest("a", image.digest()), blob("a", image.layers()[0].digest())];
+    for when in ["before it is cached", "when it is cached"] {
+        // Often enough to open a circuit breaker.
+        for path in paths.iter().cycle().take(18) {
+            let answer = world.get_url(&world.url(path).replace("container/1/", "container/2/")).await;
+            assert_eq!(answer.status.as_u16(), 502, "{path}, {when}");
+        }
+        pull(&world, &image).await;
     }
 }
 
