@@ -233,7 +233,7 @@ impl Load {
             async move {
                 let upstream = roadstead_proto::domain::registry::UpstreamId(1);
                 let entry = EntryRef { upstream, repository: key.repository, reference: Reference::Tag(key.tag) };
-                let touch = Touch { entry, downloads: 1, downloaded_at: Timestamp(1) };
+                let touch = Touch { entry, group: None, downloads: 1, downloaded_at: Timestamp(1) };
                 meta.propose(command::Command::RecordUsage { region: None, touches: vec![touch] }).await.is_ok()
             }
         });

@@ -18,7 +18,6 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::outcome::{CleanupProgress, Outcome};
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::registry::GroupId;
-use roadstead_proto::domain::row::EntryCount;
 use roadstead_proto::meta::{MetaError, MetaStore};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -110,7 +109,9 @@ impl Cleaner {
         for upstream in &configuration.upstreams {
             // Entries that were counted in an earlier epoch no longer exist.
             let count = counts.get(&upstream.id).filter(|count| count.epoch == upstream.epoch);
-            *of_groups.entry(upstream.group).or_default() += count.map_or(0, EntryCount::cost);
+            for (group, cost) in count.into_iter().flat_map(|count| count.costs(upstream.group)) {
+                *of_groups.entry(group).or_default() += cost;
+            }
         }
         Ok(of_groups)
     }

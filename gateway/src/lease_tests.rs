@@ -91,6 +91,7 @@ fn completion(key: LeaseKey, token: FencingToken) -> Completion {
         group: None,
         is_prefetched: false,
         counts_children: true,
+        counts_entry: true,
     };
     Completion { key, token, began: Revision(token.0), entry: entry(), delivered: Some(delivered), tag: None }
 }

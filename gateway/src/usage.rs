@@ -8,7 +8,7 @@ use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::entry::{EntryRef, Touch};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::TokenUse;
-use roadstead_proto::domain::registry::{RegionId, TokenId};
+use roadstead_proto::domain::registry::{GroupId, RegionId, TokenId};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::meta::MetaStore;
 use tokio::sync::Notify;
@@ -21,7 +21,7 @@ use crate::hashing::SeededHasher;
 /// Distinct entries between two sends. Counts are sent early when there are more.
 const TOUCH_BATCH_MAX: usize = 10_000;
 
-type UsageCounts = HashMap<EntryRef, (u64, Timestamp), SeededHasher>;
+type UsageCounts = HashMap<(GroupId, EntryRef), (u64, Timestamp), SeededHasher>;
 
 /// Downloads since the last send.
 pub struct UsageLog {
@@ -44,14 +44,14 @@ impl UsageLog {
         Self { region, counts: Mutex::default(), tokens: Mutex::default(), clock, due: Notify::new() }
     }
 
-    /// Counts a download of an entry.
-    pub fn record_download(&self, entry: &EntryRef) {
-        self.count(entry, 1);
+    /// Counts a download of an entry by a client of `group`.
+    pub fn record_download(&self, group: GroupId, entry: EntryRef) {
+        self.count((group, entry), 1);
     }
 
     /// Records that a client revalidated an entry that it already has. The entry is in use, but was not downloaded.
-    pub fn record_revalidation(&self, entry: &EntryRef) {
-        self.count(entry, 0);
+    pub fn record_revalidation(&self, group: GroupId, entry: EntryRef) {
+        self.count((group, entry), 0);
     }
 
     /// Sends without waiting for more. Prefetched layers are deleted first if no client has read them.
@@ -59,10 +59,10 @@ impl UsageLog {
         self.due.notify_one();
     }
 
-    fn count(&self, entry: &EntryRef, additional: u64) {
+    fn count(&self, key: (GroupId, EntryRef), additional: u64) {
         let now = self.clock.now();
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((downloads, at)) = counts.get_mut(entry) {
+        if let Some((downloads, at)) = counts.get_mut(&key) {
             *downloads += additional;
             *at = now;
             return;
@@ -70,7 +70,7 @@ impl UsageLog {
         // Entries may grow to twice the batch. Beyond that, new ones are not counted, so that an outage of the metadata
         // does not fill the memory.
         if counts.len() < 2 * TOUCH_BATCH_MAX {
-            counts.insert(entry.clone(), (additional, now));
+            counts.insert(key, (additional, now));
         }
         if counts.len() >= TOUCH_BATCH_MAX {
             self.due.notify_one();
@@ -104,29 +104,32 @@ impl UsageLog {
         std::mem::take(&mut *self.counts.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn put_back(&self, batch: Vec<Touch>) {
+    fn put_back(&self, batch: UsageCounts) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        for touch in batch {
-            let (downloads, at) = counts.entry(touch.entry).or_default();
-            *downloads += touch.downloads;
-            *at = (*at).max(touch.downloaded_at);
+        for (key, (unsent, used_at)) in batch {
+            let (downloads, at) = counts.entry(key).or_default();
+            *downloads += unsent;
+            *at = (*at).max(used_at);
         }
     }
 
     /// Sends the counts to the metadata.
     pub async fn send(&self, meta: &dyn MetaStore) {
         self.send_token_uses(meta).await;
-        let batch: Vec<Touch> = self
-            .take()
-            .into_iter()
-            .map(|(entry, (downloads, downloaded_at))| Touch { entry, downloads, downloaded_at })
-            .collect();
+        let batch = self.take();
         if batch.is_empty() {
             return;
         }
-        if let Err(error) =
-            meta.propose(Command::RecordUsage { region: Some(self.region.clone()), touches: batch.clone() }).await
-        {
+        let touches = batch
+            .iter()
+            .map(|((group, entry), &(downloads, downloaded_at))| Touch {
+                entry: entry.clone(),
+                group: Some(*group),
+                downloads,
+                downloaded_at,
+            })
+            .collect();
+        if let Err(error) = meta.propose(Command::RecordUsage { region: Some(self.region.clone()), touches }).await {
             debug!(%error, "the download counts could not be sent to the metadata: they are sent again later");
             self.put_back(batch);
         }

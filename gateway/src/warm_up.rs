@@ -226,7 +226,7 @@ impl WarmUp {
         let Resolved { manifest: image, upstream, .. } = self.resolver.manifest(permit, reference).await?;
         // An image that is kept warm is in use, although no client may pull it for long.
         let (repository, reference) = (permit.repository().clone(), reference.clone());
-        self.usage.record_revalidation(&EntryRef { upstream, repository, reference });
+        self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
         let (mut blobs, mut seen) = (Vec::new(), HashSet::new());
         let mut add_blobs_of = |manifest: &[u8]| {
             let children = manifest::remote_blobs(manifest).into_iter().filter(|child| seen.insert(child.digest));
@@ -295,11 +295,10 @@ impl WarmUp {
             let (upstream, repository) = (source.upstream, permit.repository().clone());
             if source.until_stored(&received).await {
                 // A prefetch may have stored it. From now on it is not deleted before others.
-                self.usage.record_revalidation(&EntryRef {
-                    upstream,
-                    repository,
-                    reference: Reference::Digest(*digest),
-                });
+                self.usage.record_revalidation(
+                    permit.group(),
+                    EntryRef { upstream, repository, reference: Reference::Digest(*digest) },
+                );
                 return Ok(());
             }
         }

@@ -124,6 +124,7 @@ impl ContentAccessChecker {
             region: self.region.clone(),
             media_type: MediaType::octet_stream(),
             kind: ContentKind::Blob,
+            group: Some(target.requester.group),
         });
         if let Err(error) = self.meta.propose(command).await {
             debug!(%error, %digest, "content access could not be recorded: the upstream is asked again next time");

@@ -137,11 +137,10 @@ impl BlobResponder<'_> {
     }
 
     fn record_use(&self, permit: &Permit, digest: &Digest, upstream: UpstreamId) {
-        self.usage.record_download(&EntryRef {
-            upstream,
-            repository: permit.repository().clone(),
-            reference: Reference::Digest(*digest),
-        });
+        self.usage.record_download(
+            permit.group(),
+            EntryRef { upstream, repository: permit.repository().clone(), reference: Reference::Digest(*digest) },
+        );
         if self.prefetcher.is_some_and(|prefetcher| prefetcher.blob_served(digest)) {
             self.usage.send_soon();
         }

@@ -67,13 +67,13 @@ impl ManifestResponder<'_> {
             reference: reference.clone(),
         };
         let response: Response = if not_modified(headers, &head.content_headers) {
-            self.usage.record_revalidation(&entry);
+            self.usage.record_revalidation(permit.group(), entry);
             unchanged(&head)
         } else if method == Method::HEAD {
-            self.usage.record_revalidation(&entry);
+            self.usage.record_revalidation(permit.group(), entry);
             respond(&head, Body::empty())
         } else {
-            self.usage.record_download(&entry);
+            self.usage.record_download(permit.group(), entry);
             if let Some(prefetcher) = self.prefetcher.filter(|_| manifest.first_serve.take()) {
                 prefetcher.manifest_served(permit, resolved.upstream, &manifest.bytes);
             }

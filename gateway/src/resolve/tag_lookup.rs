@@ -75,6 +75,7 @@ impl TagLookup<'_> {
             not_here: self.not_here.clone(),
             routing: self.permit.registry().registry.routing,
             age: Duration::ZERO,
+            group: Some(self.permit.group()),
         }
     }
 

@@ -36,6 +36,7 @@ mod refresh_ahead;
 mod regions;
 mod responses;
 mod rules;
+mod shared_upstreams;
 mod sign_in;
 mod space;
 mod tenants;

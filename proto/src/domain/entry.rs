@@ -8,7 +8,7 @@ use super::epoch::{Epoch, FencingToken, Revision};
 use super::image::{Reference, RepositoryName, Tag};
 use super::limits;
 use super::media::MediaType;
-use super::registry::{RegistryId, UpstreamId};
+use super::registry::{GroupId, RegistryId, UpstreamId};
 use super::time::Timestamp;
 
 /// First pause before an upstream that did not have a tag is asked for it again, if an upstream with a lower priority has the
@@ -235,6 +235,8 @@ pub struct Descriptor {
 pub struct Touch {
     /// The entry that was read.
     pub entry: EntryRef,
+    /// The group whose clients read it. `None` from gateways of the previous version.
+    pub group: Option<GroupId>,
     /// Downloads since the last report; zero if clients only checked the entry because they already had its content.
     pub downloads: u64,
     /// When it was last downloaded or checked.

@@ -107,6 +107,8 @@ pub struct Delivered {
     pub is_prefetched: bool,
     /// Whether `children` count in the quota, and their use is recorded only if they are cached. Explicit for the same reason.
     pub counts_children: bool,
+    /// Whether the entry counts for `group` too. Explicit for the same reason.
+    pub counts_entry: bool,
 }
 
 /// An upstream's answer for a tag.
@@ -126,6 +128,8 @@ pub enum TagVerdict {
         routing: Revision,
         /// How long ago the upstream answered. Not zero if the answer is recorded after an outage of the metadata.
         age: Duration,
+        /// The group that pulls. `None` from gateways of the previous version.
+        group: Option<GroupId>,
     },
     /// The upstream does not serve it.
     NotHere {
@@ -152,6 +156,8 @@ pub struct AccessByHead {
     pub media_type: MediaType,
     /// Manifest or blob.
     pub kind: ContentKind,
+    /// The group that pulls. `None` from gateways of the previous version.
+    pub group: Option<GroupId>,
 }
 
 /// The response to an [`AcquireRequest`], decided while one command is applied.

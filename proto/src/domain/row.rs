@@ -1,5 +1,6 @@
 //! Values of metadata rows that are not part of the configuration and not shown to clients.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::digest::Digest;
@@ -8,7 +9,7 @@ use super::epoch::{Epoch, FencingToken, Revision};
 use super::fleet::{FleetMember, Registration, Report};
 use super::lease::{GatewayId, SessionId};
 use super::limits;
-use super::registry::{RegionId, UpstreamId};
+use super::registry::{GroupId, RegionId, UpstreamId};
 use super::time::Timestamp;
 
 /// The one row of `Table::Counters`.
@@ -43,10 +44,13 @@ pub struct Purge {
 pub struct Children(pub Vec<Digest>);
 
 /// A row of `Table::Needs`: the last use of an entry that was not a download, including use through a manifest that names it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LastNeeded {
-    /// The time of the last recorded use: at most [`crate::domain::limits::LAST_USED_INTERVAL`] before the actual one.
+    /// The time of the last recorded use: at most [`crate::domain::limits::LAST_USED_INTERVAL`] before the actual one. Zero if none was
+    /// recorded.
     pub at: Timestamp,
+    /// The groups that have used the entry in any way. Several only if its upstream is shared.
+    pub groups: BTreeSet<GroupId>,
 }
 
 /// A row of `Table::Cleanups`: the progress of a cleanup.
@@ -75,22 +79,36 @@ pub struct Indexed {
     pub kind: ContentKind,
     /// Number of descriptors that are stored for a manifest.
     pub descriptors: u32,
+    /// The group in whose quota the entry counts, unless that group owns the upstream.
+    pub guest: Option<GroupId>,
+}
+
+impl Indexed {
+    /// What the entry counts in a quota, in descriptors. They take rows too, also if their content is never cached.
+    pub fn weight(&self) -> u64 {
+        limits::DESCRIPTORS_PER_ENTRY + u64::from(self.descriptors)
+    }
 }
 
 /// A row of `Table::EntryCounts`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryCount {
     /// The epoch of the upstream in which the entries were counted. In any other epoch the count is void.
     pub epoch: Epoch,
     pub entries: u64,
     /// The descriptors of all manifests.
     pub descriptors: u64,
+    /// The [weight](Indexed::weight) of the entries that count for groups that the upstream is shared with.
+    pub guests: BTreeMap<GroupId, u64>,
 }
 
 impl EntryCount {
-    /// The number of entries in quotas. The descriptors of a manifest take rows too, also if their content is never cached.
-    pub fn cost(&self) -> u64 {
-        self.entries.saturating_add(self.descriptors / limits::DESCRIPTORS_PER_ENTRY)
+    /// The number of entries in the quota of each group. `owner` is the group of the upstream.
+    pub fn costs(&self, owner: GroupId) -> impl Iterator<Item = (GroupId, u64)> {
+        let all = self.entries.saturating_mul(limits::DESCRIPTORS_PER_ENTRY).saturating_add(self.descriptors);
+        let own = all.saturating_sub(self.guests.values().sum());
+        let guests = self.guests.iter().map(|(group, weight)| (*group, *weight));
+        guests.chain([(owner, own)]).map(|(group, weight)| (group, weight / limits::DESCRIPTORS_PER_ENTRY))
     }
 }
 

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use super::rows::{RowsError, load, store};
 use super::table::{self, Table, id_key};
-use super::{ApplyError, Context, entries, last_used, links, quota};
+use super::{ApplyError, Context, entries, index, last_used, links, quota};
 use crate::domain::cleanup::{CleanupPolicy, CleanupRun, CleanupSettings};
 use crate::domain::command::{EndCleanup, UpdateCleanupPolicy};
+use crate::domain::entry::EntryRef;
 use crate::domain::epoch::FencingToken;
 use crate::domain::limits;
 use crate::domain::outcome::{Changed, CleanupProgress, Outcome};
 use crate::domain::refusal::Refusal;
 use crate::domain::registry::{GroupId, UpstreamId};
-use crate::domain::row::Cleanup;
+use crate::domain::row::{Cleanup, Indexed};
 use crate::domain::time::Timestamp;
 use crate::domain::upstream::Upstream;
 use crate::wire::Record;
@@ -136,27 +137,72 @@ fn running(context: &Context<'_>, group: GroupId, run: FencingToken) -> Result<C
     Ok(cleanup.filter(|cleanup| cleanup.run == run).ok_or(Refusal::LeaseLost)?)
 }
 
+/// The entries that a run examines.
+#[derive(Clone, Copy)]
+enum CleanupScope {
+    /// All entries of the group's upstreams.
+    Policy(GroupId),
+    /// Those that count in the group's quota, also at upstreams that are or were shared with it.
+    Quota(GroupId),
+}
+
+impl CleanupScope {
+    fn includes(self, context: &Context<'_>, upstream: &Upstream) -> Result<bool, ApplyError> {
+        let (Self::Policy(group) | Self::Quota(group)) = self;
+        if upstream.group == group || matches!(self, Self::Policy(_)) {
+            return Ok(upstream.group == group);
+        }
+        Ok(index::count(context, upstream.id, upstream.epoch)?.is_some_and(|count| count.guests.contains_key(&group)))
+    }
+
+    /// Gives up an unused entry, and returns whether to remove it. The quota of one group removes nothing that another group has used:
+    /// the entry counts for that group from now on.
+    fn release(
+        self,
+        context: &mut Context<'_>,
+        upstream: &Upstream,
+        entry: &EntryRef,
+        created_at: Timestamp,
+        row: Indexed,
+    ) -> Result<bool, ApplyError> {
+        let Self::Quota(group) = self else { return Ok(true) };
+        if row.guest.unwrap_or(upstream.group) != group {
+            return Ok(false);
+        }
+        let Some(other) = last_used::remove_group(context, entry, group)? else { return Ok(true) };
+        let guest = index::guest(upstream, Some(other));
+        index::replace(context, entry, Indexed { guest, ..row }, upstream.epoch, created_at)?;
+        Ok(false)
+    }
+}
+
 /// Examines the next entries of one upstream. The decision depends on the use that is recorded at this point of the log.
-pub(super) fn step(context: &mut Context<'_>, group: GroupId, run: FencingToken) -> Result<Outcome, ApplyError> {
+pub(super) fn step(
+    context: &mut Context<'_>,
+    group: GroupId,
+    run: FencingToken,
+    is_preview: bool,
+) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let mut cleanup = Cleanup { progress_at: now, ..running(context, group, run)? };
-    let keep = match cleanup.keep {
-        Some(keep) => keep,
-        None => policy(context, group)?.settings.keep.duration(),
+    let (scope, keep) = match cleanup.keep {
+        Some(keep) if is_preview => (CleanupScope::Policy(group), keep),
+        Some(keep) => (CleanupScope::Quota(group), keep),
+        None => (CleanupScope::Policy(group), policy(context, group)?.settings.keep.duration()),
     };
     let current: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(cleanup.upstream.0))?;
-    let current = match current.filter(|upstream| upstream.group == group) {
-        Some(upstream) => Some(upstream),
-        None => next_upstream(context, group, cleanup.upstream)?,
+    let current = match current {
+        Some(upstream) if scope.includes(context, &upstream)? => Some(upstream),
+        _ => next_upstream(context, scope, cleanup.upstream)?,
     };
     let mut is_complete = current.is_none();
     if let Some(upstream) = current {
         if upstream.id != cleanup.upstream {
             (cleanup.upstream, cleanup.after) = (upstream.id, None);
         }
-        let is_finished = drop_unused(context, &upstream, now.before(keep), &mut cleanup)?;
+        let is_finished = drop_unused(context, scope, &upstream, now.before(keep), &mut cleanup)?;
         if is_finished {
-            match next_upstream(context, group, upstream.id)? {
+            match next_upstream(context, scope, upstream.id)? {
                 Some(next) => (cleanup.upstream, cleanup.after) = (next.id, None),
                 None => is_complete = true,
             }
@@ -166,12 +212,16 @@ pub(super) fn step(context: &mut Context<'_>, group: GroupId, run: FencingToken)
     Ok(progress(&cleanup, is_complete))
 }
 
-/// The first upstream of a group with an id greater than `after`.
-fn next_upstream(context: &Context<'_>, group: GroupId, after: UpstreamId) -> Result<Option<Upstream>, ApplyError> {
+/// The first upstream in the scope with an id greater than `after`.
+fn next_upstream(
+    context: &Context<'_>,
+    scope: CleanupScope,
+    after: UpstreamId,
+) -> Result<Option<Upstream>, ApplyError> {
     let rows = context.rows.scan(Table::Upstreams, &[], Some(&id_key(after.0)), usize::MAX)?;
     for (_, value) in rows {
         let upstream = Upstream::decode(&value).map_err(RowsError::new)?;
-        if upstream.group == group {
+        if scope.includes(context, &upstream)? {
             return Ok(Some(upstream));
         }
     }
@@ -181,6 +231,7 @@ fn next_upstream(context: &Context<'_>, group: GroupId, after: UpstreamId) -> Re
 /// Removes those of the next entries that were last used before `unused_since`. Returns whether the list was finished.
 fn drop_unused(
     context: &mut Context<'_>,
+    scope: CleanupScope,
     upstream: &Upstream,
     unused_since: Timestamp,
     cleanup: &mut Cleanup,
@@ -193,14 +244,17 @@ fn drop_unused(
     let (mut last_removed, links) = (None, links::all(context)?);
     // Manifests can name thousands of entries, which are examined with them.
     let (mut number, mut examined) = (0, 0);
-    for (key, _) in &rows {
+    for (key, value) in &rows {
         if examined >= limits::CLEANUP_STEP {
             break;
         }
         number += 1;
         let parsed = table::parse_indexed_key(key);
         let (entry, created_at) = parsed.ok_or_else(|| RowsError::invalid_key(Table::Indexed))?;
-        if last_used::at(context, &entry, created_at)? < unused_since {
+        let row = Indexed::decode(value).map_err(RowsError::new)?;
+        if last_used::at(context, &entry, created_at)? < unused_since
+            && scope.release(context, upstream, &entry, created_at, row)?
+        {
             let removed = entries::remove(context, &entry, &links)?;
             cleanup.deleted_bytes = cleanup.deleted_bytes.saturating_add(removed.bytes);
             examined += removed.examined;

@@ -105,10 +105,11 @@ fn record_delivery(
     store(context.rows, Table::ContentAccess, &key, &access)?;
     let counted = if delivered.counts_children { delivered.children.len() } else { 0 };
     let descriptors = u32::try_from(counted).unwrap_or(u32::MAX);
+    let group = delivered.group.filter(|_| delivered.counts_entry);
     index::entry_recorded(
         context,
         entry,
-        Indexed { kind: access.kind, descriptors },
+        Indexed { kind: access.kind, descriptors, guest: index::guest(upstream, group) },
         before.as_ref().map(IndexPosition::from),
         IndexPosition::from(&access),
     )?;
@@ -121,8 +122,9 @@ fn record_delivery(
     if delivered.lists_children && delivered.kind == ContentKind::Manifest {
         let children = Children(delivered.children.iter().map(|child| child.digest).collect());
         store(context.rows, Table::Children, &key, &children)?;
-        last_used::record_delivery(context, &delivered.region, entry, digest, delivered.counts_children)?;
+        last_used::record_delivery(context, &delivered.region, group, entry, digest, delivered.counts_children)?;
     }
+    last_used::add_group(context, entry, group, true)?;
     Ok(location)
 }
 
@@ -155,7 +157,7 @@ fn record_tag(
                 store(context.rows, Table::Tags, &key, &tag_entry)?;
             }
         }
-        TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age } => {
+        TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
             let checked_at = now.before(*age);
             // A result that is recorded late must not replace a newer one.
             if !age.is_zero() && current.as_ref().is_some_and(|current| current.checked_at >= checked_at) {
@@ -172,7 +174,8 @@ fn record_tag(
                 upstream_epoch: upstream.epoch,
             };
             store(context.rows, Table::Tags, &key, &tag_entry)?;
-            let row = Indexed { kind: ContentKind::Manifest, descriptors: 0 };
+            last_used::add_group(context, entry, *group, true)?;
+            let row = Indexed { kind: ContentKind::Manifest, descriptors: 0, guest: index::guest(upstream, *group) };
             index::entry_recorded(context, entry, row, position, IndexPosition::from(&tag_entry))?;
             if let Some(registry) = *registry {
                 let route_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
@@ -236,10 +239,11 @@ pub(super) fn record_access_by_head(
     let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
     store(context.rows, Table::ContentAccess, &key, &access)?;
     references::add(context, *id, repository, digest)?;
+    last_used::add_group(context, &confirmed.entry, confirmed.group, true)?;
     index::entry_recorded(
         context,
         &confirmed.entry,
-        Indexed { kind: access.kind, descriptors: 0 },
+        Indexed { kind: access.kind, descriptors: 0, guest: index::guest(&upstream, confirmed.group) },
         before.as_ref().map(IndexPosition::from),
         IndexPosition::from(&access),
     )?;
@@ -350,6 +354,7 @@ pub(super) fn record_usage(
     let mut rows_left = limits::LAST_USED_ROWS_PER_REPORT;
     for touch in touches {
         last_used::record_request(context, region, touch, &mut rows_left)?;
+        last_used::add_group(context, &touch.entry, touch.group, false)?;
         if let (Some(region), Reference::Digest(digest)) = (region, &touch.entry.reference) {
             let at = touch.downloaded_at.min(context.counters.now);
             objects::record_download(context, region, digest, at, touch.downloads > 0)?;

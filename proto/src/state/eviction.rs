@@ -201,7 +201,18 @@ impl<'a> Step<'a> {
         references: &[EntryRef],
     ) -> Result<Option<GroupId>, ApplyError> {
         let Some(current) = object.group else { return Ok(None) };
-        let upstreams: BTreeSet<UpstreamId> = references.iter().map(|entry| entry.upstream).collect();
+        let (mut groups, mut upstreams) = (BTreeSet::new(), BTreeSet::new());
+        for entry in references {
+            let users = last_used::groups(context, entry)?;
+            upstreams.extend(users.is_empty().then_some(entry.upstream));
+            groups.extend(users);
+        }
+        for group in groups {
+            if group != current && order.has_room(context, group, object.size)? {
+                return Ok(Some(group));
+            }
+        }
+        // The previous version recorded no groups. The owner of the upstream has probably used such an entry.
         for id in upstreams {
             let Some(group) = self.upstream(context, id)?.map(|(group, _)| group.id) else { continue };
             // Its own pulls may have caused the reference.
@@ -289,7 +300,7 @@ impl<'a> Step<'a> {
     }
 
     /// Removes the entries that refer to an object, until the step is long enough. A manifest takes along the content that no other
-    /// image has and that was not used later. Returns whether no entry is left.
+    /// image has and that was not used without it. Returns whether no entry is left.
     fn remove_images(&mut self, context: &mut Context<'_>, references: &[EntryRef]) -> Result<bool, ApplyError> {
         let before = self.work;
         for entry in references {
@@ -299,7 +310,7 @@ impl<'a> Step<'a> {
             for digest in self.content_only_of(context, entry)? {
                 let content = entries::digest_entry(entry, digest);
                 // Images of other upstreams may have it too.
-                if !last_used::is_used_after(context, &content, entry)?
+                if !last_used::is_used_without(context, &content, entry)?
                     && !self.is_protected(context, &digest, std::slice::from_ref(&content))?
                 {
                     self.remove(context, &content)?;

@@ -4,6 +4,8 @@
 //! them, and are counted once. When the epoch rises, the index of the new epoch is empty and the old count is void. A purge
 //! therefore empties the list without removing rows. Rows of earlier epochs are removed when their entry is recorded again.
 //!
+//! An entry counts in the quota of the group that pulled it first: the owner of the upstream, or a *guest* that it is shared with.
+//!
 //! # Entries that were recorded before the index existed
 //!
 //! The index starts with the first [`super::command::Command::IndexEntries`]. From that point in the log on, every command that
@@ -13,6 +15,8 @@
 //! complete ([`crate::meta::index_entries`]). Nodes do not, because members of the previous version would not know the command,
 //! and gateways are upgraded last. Until the last step the list is incomplete, and marked as such.
 
+use std::collections::BTreeMap;
+
 use super::rows::{load, store};
 use super::table::{self, Table, id_key};
 use super::{ApplyError, Context};
@@ -20,7 +24,7 @@ use crate::domain::entry::{ContentAccess, ContentKind, EntryRef, TagEntry};
 use crate::domain::epoch::Epoch;
 use crate::domain::limits;
 use crate::domain::outcome::Outcome;
-use crate::domain::registry::UpstreamId;
+use crate::domain::registry::{GroupId, UpstreamId};
 use crate::domain::row::{EntryCount, Indexed, Indexing};
 use crate::domain::time::Timestamp;
 use crate::domain::upstream::Upstream;
@@ -50,6 +54,11 @@ impl IndexPosition {
     fn key(self, entry: &EntryRef) -> Vec<u8> {
         table::indexed_key(self.epoch, self.created_at, entry)
     }
+}
+
+/// The group, unless it owns the upstream.
+pub(super) fn guest(upstream: &Upstream, group: Option<GroupId>) -> Option<GroupId> {
+    group.filter(|group| *group != upstream.group)
 }
 
 fn is_started(context: &Context<'_>) -> Result<bool, ApplyError> {
@@ -97,6 +106,19 @@ pub(super) fn remove_void(
     remove(context, entry, IndexPosition { epoch, created_at })
 }
 
+/// Replaces the index row of an entry, which then counts for another group.
+pub(super) fn replace(
+    context: &mut Context<'_>,
+    entry: &EntryRef,
+    row: Indexed,
+    epoch: Epoch,
+    created_at: Timestamp,
+) -> Result<(), ApplyError> {
+    let position = IndexPosition { epoch, created_at };
+    remove(context, entry, position)?;
+    add(context, entry, row, position)
+}
+
 fn add(
     context: &mut Context<'_>,
     entry: &EntryRef,
@@ -105,46 +127,49 @@ fn add(
 ) -> Result<(), ApplyError> {
     let key = position.key(entry);
     let existing: Option<Indexed> = load(context.rows, Table::Indexed, &key)?;
-    let counted = existing.map_or(0, |existing| existing.descriptors);
-    // A record without descriptors removes none.
-    row.descriptors = row.descriptors.max(counted);
+    if let Some(existing) = existing {
+        // A record without descriptors removes none.
+        (row.descriptors, row.guest) = (row.descriptors.max(existing.descriptors), existing.guest);
+    }
     if existing == Some(row) {
         return Ok(());
     }
     store(context.rows, Table::Indexed, &key, &row)?;
-    if existing.is_none() || row.descriptors > counted {
-        let mut count = count(context, entry.upstream, position.epoch)?;
-        count.entries = count.entries.saturating_add(existing.is_none().into());
-        count.descriptors = count.descriptors.saturating_add((row.descriptors - counted).into());
-        store_count(context, entry.upstream, count)?;
+    let empty = EntryCount { epoch: position.epoch, entries: 0, descriptors: 0, guests: BTreeMap::new() };
+    let mut count = count(context, entry.upstream, position.epoch)?.unwrap_or(empty);
+    if let Some(existing) = existing {
+        change_count(&mut count, existing, u64::saturating_sub);
     }
-    Ok(())
+    change_count(&mut count, row, u64::saturating_add);
+    Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)
 }
 
 fn remove(context: &mut Context<'_>, entry: &EntryRef, position: IndexPosition) -> Result<(), ApplyError> {
     let key = position.key(entry);
     let Some(row) = load::<Indexed>(context.rows, Table::Indexed, &key)? else { return Ok(()) };
     context.rows.delete(Table::Indexed, &key)?;
-    let counted: Option<EntryCount> = load(context.rows, Table::EntryCounts, &id_key(entry.upstream.0))?;
-    match counted.filter(|counted| counted.epoch == position.epoch) {
-        Some(EntryCount { epoch, entries, descriptors }) => {
-            let (entries, descriptors) =
-                (entries.saturating_sub(1), descriptors.saturating_sub(row.descriptors.into()));
-            store_count(context, entry.upstream, EntryCount { epoch, entries, descriptors })
-        }
-        // Of an earlier epoch, and therefore not counted.
-        None => Ok(()),
-    }
+    // An entry of an earlier epoch is not counted.
+    let Some(mut count) = count(context, entry.upstream, position.epoch)? else { return Ok(()) };
+    change_count(&mut count, row, u64::saturating_sub);
+    Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)
 }
 
-fn count(context: &Context<'_>, upstream: UpstreamId, epoch: Epoch) -> Result<EntryCount, ApplyError> {
+pub(super) fn count(
+    context: &Context<'_>,
+    upstream: UpstreamId,
+    epoch: Epoch,
+) -> Result<Option<EntryCount>, ApplyError> {
     let counted: Option<EntryCount> = load(context.rows, Table::EntryCounts, &id_key(upstream.0))?;
-    let counted = counted.filter(|counted| counted.epoch == epoch);
-    Ok(counted.unwrap_or(EntryCount { epoch, entries: 0, descriptors: 0 }))
+    Ok(counted.filter(|counted| counted.epoch == epoch))
 }
 
-fn store_count(context: &mut Context<'_>, upstream: UpstreamId, count: EntryCount) -> Result<(), ApplyError> {
-    Ok(store(context.rows, Table::EntryCounts, &id_key(upstream.0), &count)?)
+fn change_count(count: &mut EntryCount, row: Indexed, change: fn(u64, u64) -> u64) {
+    count.entries = change(count.entries, 1);
+    count.descriptors = change(count.descriptors, row.descriptors.into());
+    if let Some(guest) = row.guest {
+        let weight = change(count.guests.remove(&guest).unwrap_or(0), row.weight());
+        count.guests.extend((weight > 0).then_some((guest, weight)));
+    }
 }
 
 /// Adds the next entries that were recorded before the index existed. Returns whether the index is complete.
@@ -182,7 +207,7 @@ fn index_row(context: &mut Context<'_>, table: Table, key: &[u8], value: &[u8]) 
     let entry = entry.ok_or_else(|| RowsError::invalid_key(table))?;
     let upstream: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(entry.upstream.0))?;
     match upstream.filter(|upstream| upstream.epoch == position.epoch) {
-        Some(_) => add(context, &entry, Indexed { kind, descriptors: 0 }, position),
+        Some(_) => add(context, &entry, Indexed { kind, descriptors: 0, guest: None }, position),
         None => Ok(()),
     }
 }

@@ -8,6 +8,10 @@
 //!
 //! Invariant: according to [`at`], the content of a manifest was used at least as recently as the manifest itself. A recorded
 //! use therefore counts until the next one is recorded.
+//!
+//! The [`groups`] that have used an entry are recorded in the same way. If one of them has to make room, the entry stays for the others.
+
+use std::collections::BTreeSet;
 
 use super::rows::{load, store};
 use super::table::{self, Table};
@@ -16,9 +20,25 @@ use crate::domain::digest::Digest;
 use crate::domain::entry::{EntryRef, TagEntry, Touch, Usage};
 use crate::domain::image::Reference;
 use crate::domain::limits;
-use crate::domain::registry::RegionId;
+use crate::domain::registry::{GroupId, RegionId};
 use crate::domain::row::{Children, LastNeeded};
 use crate::domain::time::Timestamp;
+
+/// When, where and by which group an image was used. Gateways of earlier versions report only the time.
+#[derive(Clone, Copy)]
+struct ImageUse<'a> {
+    at: Timestamp,
+    region: Option<&'a RegionId>,
+    group: Option<GroupId>,
+}
+
+impl ImageUse<'_> {
+    /// The last recorded use of an entry. `None` also if this group has not used it before.
+    fn previous(&self, context: &Context<'_>, entry: &EntryRef) -> Result<Option<Timestamp>, ApplyError> {
+        let has_group = |row: &LastNeeded| self.group.is_none_or(|group| row.groups.contains(&group));
+        Ok(row(context, entry)?.filter(has_group).map(|row| row.at))
+    }
+}
 
 /// Records a request for an entry, whether or not it was a download. Writes at most `rows_left` rows, and subtracts them from
 /// `rows_left`.
@@ -35,7 +55,7 @@ pub(super) fn record_request(
         Reference::Digest(digest) => *digest,
         Reference::Tag(tag) => {
             if touch.downloads == 0 {
-                record(context, entry, at)?;
+                record(context, entry, at, touch.group)?;
             }
             let key = table::tag_key(entry.upstream, &entry.repository, tag);
             let Some(tag) = load::<TagEntry>(context.rows, Table::Tags, &key)? else { return Ok(()) };
@@ -46,21 +66,17 @@ pub(super) fn record_request(
     if *rows_left == 0 || children(context, &manifest, &digest)?.is_none() {
         return Ok(());
     }
-    if !is_due(context, region, &manifest, &digest, at)? {
+    let used = ImageUse { at, region, group: touch.group };
+    if !is_due(context, used, &manifest, &digest)? {
         return Ok(());
     }
-    record_image(context, region, manifest, digest, at, false, rows_left)
+    record_image(context, used, manifest, digest, false, rows_left)
 }
 
 /// Whether the last recorded use of an image is so old that another one is recorded, also in one of several regions.
-fn is_due(
-    context: &Context<'_>,
-    region: Option<&RegionId>,
-    manifest: &EntryRef,
-    digest: &Digest,
-    at: Timestamp,
-) -> Result<bool, ApplyError> {
-    let Some(recorded) = recorded_at(context, manifest)? else { return Ok(true) };
+fn is_due(context: &Context<'_>, used: ImageUse<'_>, manifest: &EntryRef, digest: &Digest) -> Result<bool, ApplyError> {
+    let ImageUse { at, region, .. } = used;
+    let Some(recorded) = used.previous(context, manifest)? else { return Ok(true) };
     let Some(region) = region else { return Ok(at >= recorded.after(limits::LAST_USED_INTERVAL)) };
     let recorded = objects::last_used(context, region, digest)?.map_or(recorded, |used| used.min(recorded));
     Ok(at >= recorded.after(objects::use_interval(context, region)?))
@@ -71,38 +87,46 @@ fn is_due(
 pub(super) fn record_delivery(
     context: &mut Context<'_>,
     region: &RegionId,
+    group: Option<GroupId>,
     manifest: &EntryRef,
     digest: Digest,
     only_cached: bool,
 ) -> Result<(), ApplyError> {
-    let (now, mut rows_left) = (context.counters.now, limits::LAST_USED_ROWS_PER_REPORT);
-    record_image(context, Some(region), manifest.clone(), digest, now, only_cached, &mut rows_left)
+    let (at, mut rows_left) = (context.counters.now, limits::LAST_USED_ROWS_PER_REPORT);
+    record_image(
+        context,
+        ImageUse { at, region: Some(region), group },
+        manifest.clone(),
+        digest,
+        only_cached,
+        &mut rows_left,
+    )
 }
 
 /// Records a use of a manifest, and of all its content. Content that is not cached yet is often being downloaded.
 fn record_image(
     context: &mut Context<'_>,
-    region: Option<&RegionId>,
+    used: ImageUse<'_>,
     manifest: EntryRef,
     digest: Digest,
-    at: Timestamp,
     only_cached: bool,
     rows_left: &mut usize,
 ) -> Result<(), ApplyError> {
+    let ImageUse { at, region, group } = used;
     let mut pending = vec![(manifest, digest)];
     while let Some((entry, digest)) = pending.pop() {
         if *rows_left == 0 {
             return Ok(());
         }
         *rows_left -= 1;
-        let is_recorded = recorded_at(context, &entry)?.is_some_and(|recorded| recorded >= at);
+        let is_recorded = used.previous(context, &entry)?.is_some_and(|recorded| recorded >= at);
         let used_here = region.map(|region| objects::last_used(context, region, &digest)).transpose()?.flatten();
         if is_recorded && used_here.is_none_or(|used| used >= at) {
             continue;
         }
         let key = table::content_key(entry.upstream, &entry.repository, &digest);
         if !only_cached || context.rows.get(Table::ContentAccess, &key)?.is_some() {
-            record(context, &entry, at)?;
+            record(context, &entry, at, group)?;
         }
         if let Some(region) = region {
             objects::record_use(context, region, &digest, at)?;
@@ -126,14 +150,14 @@ pub(super) fn children(
     Ok(load(context.rows, Table::Children, &key)?)
 }
 
-/// Whether content was used after its manifest: through another image, or on its own.
-pub(super) fn is_used_after(
+/// Whether content was used after its manifest, or by another group: through another image, or on its own.
+pub(super) fn is_used_without(
     context: &Context<'_>,
     content: &EntryRef,
     manifest: &EntryRef,
 ) -> Result<bool, ApplyError> {
-    let Some(used) = recorded_at(context, manifest)? else { return Ok(false) };
-    if recorded_at(context, content)?.is_some_and(|recorded| recorded > used) {
+    let Some(LastNeeded { at: used, groups }) = row(context, manifest)? else { return Ok(false) };
+    if row(context, content)?.is_some_and(|row| row.at > used || !row.groups.is_subset(&groups)) {
         return Ok(true);
     }
     let usage: Option<Usage> = load(context.rows, Table::Usage, &table::entry_key(content))?;
@@ -141,19 +165,57 @@ pub(super) fn is_used_after(
     Ok(usage.is_some_and(|usage| usage.downloaded_at > used.after(limits::LAST_USED_INTERVAL)))
 }
 
-fn recorded_at(context: &Context<'_>, entry: &EntryRef) -> Result<Option<Timestamp>, ApplyError> {
-    let row: Option<LastNeeded> = load(context.rows, Table::Needs, &table::entry_key(entry))?;
-    Ok(row.map(|row| row.at))
+fn row(context: &Context<'_>, entry: &EntryRef) -> Result<Option<LastNeeded>, ApplyError> {
+    Ok(load(context.rows, Table::Needs, &table::entry_key(entry))?)
 }
 
-fn record(context: &mut Context<'_>, entry: &EntryRef, at: Timestamp) -> Result<(), ApplyError> {
-    let at = recorded_at(context, entry)?.map_or(at, |recorded| recorded.max(at));
-    Ok(store(context.rows, Table::Needs, &table::entry_key(entry), &LastNeeded { at })?)
+fn record(
+    context: &mut Context<'_>,
+    entry: &EntryRef,
+    at: Timestamp,
+    group: Option<GroupId>,
+) -> Result<(), ApplyError> {
+    let mut row = row(context, entry)?.unwrap_or_default();
+    row.at = row.at.max(at);
+    row.groups.extend(group);
+    Ok(store(context.rows, Table::Needs, &table::entry_key(entry), &row)?)
+}
+
+/// The groups that have used an entry. Empty if only gateways of the previous version have reported its uses.
+pub(super) fn groups(context: &Context<'_>, entry: &EntryRef) -> Result<BTreeSet<GroupId>, ApplyError> {
+    Ok(row(context, entry)?.unwrap_or_default().groups)
+}
+
+/// Adds a group to those that have used an entry. Unless `is_cached`, no row is created, because nothing would remove it.
+pub(super) fn add_group(
+    context: &mut Context<'_>,
+    entry: &EntryRef,
+    group: Option<GroupId>,
+    is_cached: bool,
+) -> Result<(), ApplyError> {
+    let Some(group) = group else { return Ok(()) };
+    if row(context, entry)?.map_or(is_cached, |row| !row.groups.contains(&group)) {
+        record(context, entry, Timestamp(0), Some(group))?;
+    }
+    Ok(())
+}
+
+/// Removes a group from those that have used an entry. Returns one of the others.
+pub(super) fn remove_group(
+    context: &mut Context<'_>,
+    entry: &EntryRef,
+    group: GroupId,
+) -> Result<Option<GroupId>, ApplyError> {
+    let mut row = row(context, entry)?.unwrap_or_default();
+    if row.groups.remove(&group) {
+        store(context.rows, Table::Needs, &table::entry_key(entry), &row)?;
+    }
+    Ok(row.groups.first().copied())
 }
 
 /// When an entry was last downloaded, requested, or used through a manifest; if never, its creation time.
 pub(super) fn at(context: &Context<'_>, entry: &EntryRef, created_at: Timestamp) -> Result<Timestamp, ApplyError> {
-    let recorded = recorded_at(context, entry)?.map_or(created_at, |recorded| recorded.max(created_at));
+    let recorded = row(context, entry)?.map_or(created_at, |row| row.at.max(created_at));
     let recorded = match entry.reference {
         // Not every use is recorded.
         Reference::Digest(_) => recorded.after(limits::LAST_USED_INTERVAL),

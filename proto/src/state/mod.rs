@@ -200,7 +200,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::UpdateCleanupPolicy(update) => cleanup::update(context, update),
         Command::DeleteCleanupPolicy(group) => cleanup::delete(context, *group),
         Command::BeginCleanup { group, keep } => cleanup::begin(context, *group, *keep),
-        Command::DropUnused { group, run } => cleanup::step(context, *group, *run),
+        Command::DropUnused { group, run } => cleanup::step(context, *group, *run, false),
         Command::EndCleanup(end) => cleanup::end(context, end),
         Command::OpenSession(registration) => leases::open_session(context, registration),
         Command::EndSessions(ids) => leases::end_sessions(context, ids),

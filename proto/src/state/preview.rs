@@ -60,7 +60,7 @@ fn run(context: &mut Context<'_>, deletion: &Deletion) -> Result<bool, ApplyErro
     for _ in 0..PREVIEW_STEPS_MAX {
         let outcome = match (deletion, run) {
             (Deletion::Eviction(eviction), _) => eviction::evict(context, eviction)?,
-            (Deletion::Cleanup { .. }, Some((group, run))) => cleanup::step(context, group, run)?,
+            (Deletion::Cleanup { .. }, Some((group, run))) => cleanup::step(context, group, run, true)?,
             (Deletion::Cleanup { .. }, None) => return Ok(true),
         };
         if matches!(

@@ -1,10 +1,8 @@
 //! References: the repositories with access to a digest. With the last one, the objects of the digest are retired.
 
-use std::collections::BTreeSet;
-
 use super::rows::{Rows, RowsError, load};
 use super::table::{self, Table, id_key};
-use super::{ApplyError, Context, eviction_order, objects, read};
+use super::{ApplyError, Context, eviction_order, last_used, objects, read};
 use crate::domain::digest::Digest;
 use crate::domain::entry::EntryRef;
 use crate::domain::image::RepositoryName;
@@ -74,15 +72,16 @@ fn find_group(
     if object.group.is_none() || group_of(context, removed)? != object.group {
         return Ok(());
     }
-    let references = of_digest(context.rows, digest, REFERENCES_EXAMINED)?;
-    let upstreams: BTreeSet<UpstreamId> = references.iter().map(|entry| entry.upstream).collect();
     let mut other = None;
-    for upstream in upstreams {
-        let group = group_of(context, upstream)?;
-        if group == object.group {
+    for entry in of_digest(context.rows, digest, REFERENCES_EXAMINED)? {
+        let mut groups = last_used::groups(context, &entry)?;
+        if groups.is_empty() {
+            groups.extend(group_of(context, entry.upstream)?);
+        }
+        if object.group.is_some_and(|group| groups.contains(&group)) {
             return Ok(());
         }
-        other = other.or(group);
+        other = other.or(groups.first().copied());
     }
     other.map_or(Ok(()), |group| objects::change_group(context, region, digest, object, group))
 }

@@ -214,10 +214,10 @@ impl Record for LastNeeded {
     type Message = pb::Need;
 
     fn to_message(&self) -> pb::Need {
-        pb::Need { at: self.at.0 }
+        pb::Need { at: self.at.0, groups: self.groups.iter().map(|group| group.0).collect() }
     }
 
     fn from_message(m: pb::Need) -> Result<Self, DecodeError> {
-        Ok(Self { at: Timestamp(m.at) })
+        Ok(Self { at: Timestamp(m.at), groups: m.groups.into_iter().map(GroupId).collect() })
     }
 }

@@ -28,7 +28,12 @@ use crate::domain::time::Timestamp;
 use crate::domain::upstream::UpstreamSettings;
 
 fn touch_from(m: pb::Touch) -> Result<Touch, DecodeError> {
-    Ok(Touch { entry: entry_from(m.entry)?, downloads: m.downloads, downloaded_at: Timestamp(m.downloaded_at) })
+    Ok(Touch {
+        entry: entry_from(m.entry)?,
+        group: m.group.map(GroupId),
+        downloads: m.downloads,
+        downloaded_at: Timestamp(m.downloaded_at),
+    })
 }
 
 fn link_from(m: pb::CreateLink, across_groups: bool) -> Command {
@@ -148,6 +153,7 @@ fn command_to(command: &Command) -> pb::proposal::Command {
             region: confirmed.region.as_str().to_owned(),
             media_type: confirmed.media_type.as_str().to_owned(),
             kind: kind_to(confirmed.kind),
+            group: confirmed.group.map(|group| group.0),
         }),
         Command::IndexEntries => Pb::IndexEntries(pb::IndexEntries {}),
         Command::RecordDailyUsage(uses) => {
@@ -171,6 +177,7 @@ fn command_to(command: &Command) -> pb::proposal::Command {
                 .iter()
                 .map(|touch| pb::Touch {
                     entry: Some(entry_to(&touch.entry)),
+                    group: touch.group.map(|group| group.0),
                     downloads: touch.downloads,
                     downloaded_at: touch.downloaded_at.0,
                 })

@@ -26,6 +26,7 @@ fn delivered_to(delivered: &Delivered) -> pb::Delivered {
         group: delivered.group.map(|group| group.0),
         prefetched: delivered.is_prefetched,
         counts_children: delivered.counts_children,
+        counts_entry: delivered.counts_entry,
     }
 }
 
@@ -45,12 +46,13 @@ fn delivered_from(m: pb::Delivered) -> Result<Delivered, DecodeError> {
         group: m.group.map(GroupId),
         is_prefetched: m.prefetched,
         counts_children: m.counts_children,
+        counts_entry: m.counts_entry,
     })
 }
 
 fn verdict_to(verdict: &TagVerdict) -> pb::complete::Tag {
     match verdict {
-        TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age } => {
+        TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
             pb::complete::Tag::Names(pb::Names {
                 digest: digest.hash().to_vec(),
                 upstream_etag: upstream_etag.clone(),
@@ -58,6 +60,7 @@ fn verdict_to(verdict: &TagVerdict) -> pb::complete::Tag {
                 not_here: not_here.iter().map(|id| id.0).collect(),
                 routing: routing.0,
                 age_ms: millis(*age),
+                group: group.map(|group| group.0),
             })
         }
         TagVerdict::NotHere { forbidden, registry } => {
@@ -76,6 +79,7 @@ fn verdict_from(verdict: pb::complete::Tag) -> Result<TagVerdict, DecodeError> {
             not_here: names.not_here.into_iter().map(UpstreamId).collect(),
             routing: Revision(names.routing),
             age: Duration::from_millis(names.age_ms),
+            group: names.group.map(GroupId),
         },
         pb::complete::Tag::NotHere(pb::NotHere { forbidden, registry }) => {
             TagVerdict::NotHere { forbidden, registry: (registry != 0).then_some(RegistryId(registry)) }
@@ -114,6 +118,7 @@ pub(super) fn access_by_head_from(m: pb::RecordAccess) -> Result<AccessByHead, D
         region: region(&m.region, NAME)?,
         media_type: m.media_type.parse().map_err(|_| DecodeError::field(NAME, "media_type"))?,
         kind: kind_from(m.kind, NAME)?,
+        group: m.group.map(GroupId),
     })
 }
 

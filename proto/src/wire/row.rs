@@ -5,7 +5,7 @@ use super::fields::{kind_from, kind_to};
 use super::pb::meta::v1 as pb;
 use crate::domain::epoch::{Epoch, FencingToken, Revision};
 use crate::domain::lease::SessionId;
-use crate::domain::registry::RegionId;
+use crate::domain::registry::{GroupId, RegionId};
 use crate::domain::row::{Counters, Delivery, EntryCount, Indexed, Indexing, Lease, Purge, Session};
 use crate::domain::time::Timestamp;
 
@@ -59,11 +59,11 @@ impl Record for Indexed {
     type Message = pb::Indexed;
 
     fn to_message(&self) -> pb::Indexed {
-        pb::Indexed { kind: kind_to(self.kind), descriptors: self.descriptors }
+        pb::Indexed { kind: kind_to(self.kind), descriptors: self.descriptors, guest: self.guest.map(|group| group.0) }
     }
 
     fn from_message(m: pb::Indexed) -> Result<Self, DecodeError> {
-        Ok(Self { kind: kind_from(m.kind, "Indexed")?, descriptors: m.descriptors })
+        Ok(Self { kind: kind_from(m.kind, "Indexed")?, descriptors: m.descriptors, guest: m.guest.map(GroupId) })
     }
 }
 
@@ -71,11 +71,14 @@ impl Record for EntryCount {
     type Message = pb::EntryCount;
 
     fn to_message(&self) -> pb::EntryCount {
-        pb::EntryCount { epoch: self.epoch.0, entries: self.entries, descriptors: self.descriptors }
+        let guests =
+            self.guests.iter().map(|(group, weight)| pb::GuestEntries { group: group.0, weight: *weight }).collect();
+        pb::EntryCount { epoch: self.epoch.0, entries: self.entries, descriptors: self.descriptors, guests }
     }
 
     fn from_message(m: pb::EntryCount) -> Result<Self, DecodeError> {
-        Ok(Self { epoch: Epoch(m.epoch), entries: m.entries, descriptors: m.descriptors })
+        let guests = m.guests.iter().map(|guest| (GroupId(guest.group), guest.weight)).collect();
+        Ok(Self { epoch: Epoch(m.epoch), entries: m.entries, descriptors: m.descriptors, guests })
     }
 }
 

@@ -108,7 +108,7 @@ impl World {
 
     /// Records the use of an entry; `downloads` is 0 if a client only checked it.
     fn touch(&mut self, entry: &EntryRef, downloads: u64) {
-        let touch = Touch { entry: entry.clone(), downloads, downloaded_at: self.now };
+        let touch = Touch { entry: entry.clone(), group: None, downloads, downloaded_at: self.now };
         self.propose(Command::RecordUsage { region: None, touches: vec![touch] }).unwrap();
     }
 }
@@ -326,7 +326,7 @@ fn a_gateway_clock_that_is_ahead_does_not_extend_the_retention() {
         let (mut world, upstream) = with_daily_cleanup();
         let image = tag(upstream, "a", "1");
         world.pull(&image, b"manifest", ContentKind::Manifest);
-        let future_use = Touch { entry: image, downloads, downloaded_at: world.now.after(365 * DAY) };
+        let future_use = Touch { entry: image, group: None, downloads, downloaded_at: world.now.after(365 * DAY) };
         world.propose(Command::RecordUsage { region: None, touches: vec![future_use] }).unwrap();
         world.advance(2 * DAY);
         assert_eq!(world.clean().0, 2, "{downloads}");
@@ -357,7 +357,9 @@ fn the_number_of_rows_for_one_image_is_limited() {
     }
     let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
     world.pull_manifest(&tag(upstream, "a", "1"), b"manifest", ContentKind::Manifest, &names);
-    assert_eq!(world.rows.scan(Table::Needs, &[], None, usize::MAX).unwrap().len(), limits::LAST_USED_ROWS_PER_REPORT);
+    // The tag has a row too.
+    let rows = world.rows.scan(Table::Needs, &[], None, usize::MAX).unwrap();
+    assert_eq!(rows.len(), limits::LAST_USED_ROWS_PER_REPORT + 1);
 }
 
 #[test]

@@ -106,7 +106,12 @@ fn each_delivered_tag_manifest_and_blob_is_an_entry() {
 #[test]
 fn the_quota_counts_the_descriptors_of_manifests() {
     let mut world = indexed();
-    let cost = |world: &World| read::entry_counts(&world.rows).unwrap().0.first().map_or(0, |(_, count)| count.cost());
+    let cost =
+        |world: &World| {
+            read::entry_counts(&world.rows).unwrap().0.first().map_or(0, |(_, count)| {
+                count.costs(world.upstream_row(UPSTREAM).group).map(|(_, cost)| cost).sum::<u64>()
+            })
+        };
     let layers: Vec<Vec<u8>> = (0..320u16).map(|layer| layer.to_be_bytes().to_vec()).collect();
     let layers: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
     let large = by_digest(UPSTREAM, "a", b"large");
@@ -146,7 +151,7 @@ fn downloads_are_counted_from_the_creation_of_an_entry() {
     let entry = tag(UPSTREAM, "a", "1");
     let touch = |downloads, at| Command::RecordUsage {
         region: None,
-        touches: vec![Touch { entry: entry.clone(), downloads, downloaded_at: Timestamp(at) }],
+        touches: vec![Touch { entry: entry.clone(), group: None, downloads, downloaded_at: Timestamp(at) }],
     };
     world.pull(&entry, b"one", MANIFEST);
     world.propose(touch(2, 50)).unwrap();
@@ -290,9 +295,9 @@ fn a_list_that_is_cut_is_marked() {
     for number in 0..count {
         let entry = by_digest(UPSTREAM, "a", &number.to_be_bytes());
         let key = table::indexed_key(epoch, Timestamp(number), &entry);
-        world.rows.put(Table::Indexed, &key, &Indexed { kind: BLOB, descriptors: 0 }.encode()).unwrap();
+        world.rows.put(Table::Indexed, &key, &Indexed { kind: BLOB, descriptors: 0, guest: None }.encode()).unwrap();
     }
-    let counted = EntryCount { epoch, entries: count, descriptors: 0 }.encode();
+    let counted = EntryCount { epoch, entries: count, descriptors: 0, guests: [].into() }.encode();
     world.rows.put(Table::EntryCounts, &table::id_key(UPSTREAM.0), &counted).unwrap();
     let page = |search, number| world.page(UPSTREAM, search, number, 100);
     let first = page(None, 1);
@@ -351,6 +356,7 @@ fn run_step(world: &mut World, step: Step) {
                 region: RegionId::default_region(),
                 media_type: MediaType::octet_stream(),
                 kind: BLOB,
+                group: None,
             });
             drop(world.propose(command));
         }
@@ -368,7 +374,7 @@ fn run_step(world: &mut World, step: Step) {
         }
         Step::Touch(id, content) => {
             let entry = by_digest(upstream(id), "r", &[content]);
-            let touch = Touch { entry, downloads: 1, downloaded_at: world.now };
+            let touch = Touch { entry, group: None, downloads: 1, downloaded_at: world.now };
             drop(world.propose(Command::RecordUsage { region: None, touches: vec![touch] }));
         }
         Step::Advance => world.advance_ms(1),

@@ -134,6 +134,28 @@ fn what_is_pulled_through_a_shared_upstream_counts_for_the_group_that_pulls() {
 }
 
 #[test]
+fn a_guest_cannot_pass_its_layers_to_the_owner_of_a_shared_upstream() {
+    let (mut world, [shared, own]) = with_groups(["owner", "guest"]);
+    world.pulling_group = Some(GroupId(2));
+    world.pull_blob(own, b"layer");
+    world.pull_blob(shared, b"layer");
+    world.propose(Command::PurgeEntry(by_digest(own, "a", b"layer"))).unwrap();
+    assert_eq!(world.group_of(b"layer"), Some(GroupId(2)));
+}
+
+#[test]
+fn an_evicted_image_takes_no_content_along_that_another_group_has_used() {
+    let (mut world, [shared, _]) = with_groups(["owner", "guest"]);
+    let (_, layer) = world.pull_image(shared, "a", b"manifest", b"layer");
+    world.now.0 += 1000;
+    (0..9_u8).for_each(|number| world.pull_blob(shared, &[number; 10]));
+    world.pulling_group = Some(GroupId(2));
+    world.use_entry(&layer, 1);
+    world.evict_fully(50, &[]);
+    assert!(world.has(b"layer") && !world.has(b"manifest"));
+}
+
+#[test]
 fn unread_layers_to_which_two_groups_have_access_are_evicted() {
     let (mut world, [one, other, busy]) = with_groups(["one", "other", "busy"]);
     let layer = |number: u16| [number.to_be_bytes(); 5].concat();

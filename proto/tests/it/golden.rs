@@ -195,14 +195,22 @@ fn rows() {
 #[test]
 fn rows_of_the_index() {
     for (row, bytes) in [(ContentKind::Blob, ""), (ContentKind::Manifest, "0801")] {
-        assert_eq!(hex(&Indexed { kind: row, descriptors: 0 }.encode()), bytes);
+        assert_eq!(hex(&Indexed { kind: row, descriptors: 0, guest: None }.encode()), bytes);
         assert_eq!(
-            Indexed::decode(&Indexed { kind: row, descriptors: 0 }.encode()),
-            Ok(Indexed { kind: row, descriptors: 0 })
+            Indexed::decode(&Indexed { kind: row, descriptors: 0, guest: None }.encode()),
+            Ok(Indexed { kind: row, descriptors: 0, guest: None })
         );
     }
-    assert_eq!(hex(&EntryCount { epoch: Epoch(5), entries: 6, descriptors: 0 }.encode()), "08051006");
-    assert_eq!(hex(&EntryCount { epoch: Epoch(5), entries: 6, descriptors: 7 }.encode()), "08051006d00a07");
+    assert_eq!(
+        hex(&EntryCount { epoch: Epoch(5), entries: 6, descriptors: 0, guests: [].into() }.encode()),
+        "08051006"
+    );
+    assert_eq!(
+        hex(&EntryCount { epoch: Epoch(5), entries: 6, descriptors: 7, guests: [].into() }.encode()),
+        "08051006d00a07"
+    );
+    let guests = [(GroupId(2), 16)].into();
+    assert_encoding(&EntryCount { epoch: Epoch(5), entries: 6, descriptors: 0, guests }, "08051006a20b0408021010");
     let after = Some(vec![0xab]);
     for (row, bytes) in [
         (Indexing::Tags { after: None }, ""),
@@ -307,6 +315,7 @@ fn a_completion() {
         group: None,
         is_prefetched: false,
         counts_children: false,
+        counts_entry: false,
     };
     let completion = |copied| Proposal {
         at: Timestamp(7),
@@ -411,7 +420,8 @@ fn rows_of_access_usage_and_cleanups() {
     let cleanup =
         Cleanup { run, progress_at: Timestamp(2), upstream, after, deleted_entries: 4, deleted_bytes: 5, keep: None };
     assert_encoding(&cleanup, "08011002180322010928043005");
-    assert_encoding(&LastNeeded { at: Timestamp(1) }, "0801");
+    assert_encoding(&LastNeeded { at: Timestamp(1), groups: [].into() }, "0801");
+    assert_encoding(&LastNeeded { at: Timestamp(1), groups: [GroupId(2)].into() }, "0801a20b0102");
     assert_encoding(&Children(vec![digest()]), "0a20<sha256>");
     assert_encoding(&policy, "0801120a0801101e180720012801180220032a0908011002180322016630043805");
     let provider = IdentityProvider { id: IdentityProviderId(1), settings: provider(), created_at, updated_at };

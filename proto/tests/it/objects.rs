@@ -69,7 +69,8 @@ impl World {
     }
 
     pub(crate) fn use_entry(&mut self, entry: &EntryRef, downloads: u64) {
-        let touches = vec![Touch { entry: entry.clone(), downloads, downloaded_at: self.now }];
+        let touches =
+            vec![Touch { entry: entry.clone(), group: self.pulling_group, downloads, downloaded_at: self.now }];
         self.propose(Command::RecordUsage { region: Some(self.region()), touches }).unwrap();
     }
 

@@ -72,6 +72,7 @@ fn command() -> impl Strategy<Value = Command> {
             not_here: vec![],
             routing: Revision(1),
             age: std::time::Duration::ZERO,
+            group: Some(GroupId(token % 3)),
         };
         Command::Complete(Completion {
             key: LeaseKey::Manifest(entry.clone()),
@@ -92,6 +93,7 @@ fn command() -> impl Strategy<Value = Command> {
                 group: None,
                 is_prefetched: false,
                 counts_children: !not_here && token % 2 == 0,
+                counts_entry: true,
             }),
             tag: Some(if not_here {
                 TagVerdict::NotHere { forbidden: false, registry: Some(RegistryId(1)) }
@@ -109,6 +111,7 @@ fn command() -> impl Strategy<Value = Command> {
             region: RegionId::default_region(),
             media_type: MediaType::octet_stream(),
             kind: ContentKind::Blob,
+            group: None,
         })
     });
     prop_oneof![
@@ -151,7 +154,7 @@ fn command() -> impl Strategy<Value = Command> {
             counts: UseCounts { pulls: 1, ..UseCounts::default() },
         }])),
         1 => (entry(), 0u64..9).prop_map(|(entry, downloads)| {
-            Command::RecordUsage { region: None, touches: vec![Touch { entry, downloads, downloaded_at: Timestamp(downloads) }] }
+            Command::RecordUsage { region: None, touches: vec![Touch { entry, group: Some(GroupId(downloads)), downloads, downloaded_at: Timestamp(downloads) }] }
         }),
     ]
 }

@@ -208,6 +208,7 @@ impl World {
             not_here: vec![],
             routing: Revision(1),
             age: Duration::ZERO,
+            group: self.group(entry),
         });
         let delivered = Some(Delivered {
             object: ObjectKey { digest, token },
@@ -220,14 +221,20 @@ impl World {
             replaces: None,
             copied: false,
             lists_children: true,
-            group: (!self.is_previous_version)
-                .then(|| self.pulling_group.unwrap_or_else(|| self.upstream_row(entry.upstream).group)),
+            group: self.group(entry),
             is_prefetched: self.is_prefetching && kind == ContentKind::Blob,
             counts_children: true,
+            counts_entry: true,
         });
         let completion = Completion { key, token, began: self.revision, entry: entry.clone(), delivered, tag };
         let recorded = self.propose(Command::Complete(completion));
         assert!(matches!(recorded, Ok(Outcome::Completed(CompletionResult::Live(Some(_))))), "{recorded:?}");
+    }
+
+    /// The group that gateways report for a pull of this entry.
+    pub(crate) fn group(&self, entry: &EntryRef) -> Option<GroupId> {
+        let group = || self.pulling_group.unwrap_or_else(|| self.upstream_row(entry.upstream).group);
+        (!self.is_previous_version).then(group)
     }
 
     /// Indexes all entries and objects.

@@ -180,7 +180,7 @@ async fn a_write_with_a_lost_answer_is_not_repeated() {
     purge(&client).await.unwrap();
     let leader = nodes.leader().await;
     nodes.wire.set(&address(leader), ConnectionState::NoAnswers);
-    let touch = Touch { entry: entry(), downloads: 1, downloaded_at: Timestamp(1) };
+    let touch = Touch { entry: entry(), group: None, downloads: 1, downloaded_at: Timestamp(1) };
     assert!(is_unavailable(&client.propose(Command::RecordUsage { region: None, touches: vec![touch] }).await));
     let leader = nodes.cluster.node(nodes.leader().await).meta();
     let usage = leader.usage(&entry(), Consistency::Linearizable).await.unwrap();

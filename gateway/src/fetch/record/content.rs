@@ -56,6 +56,7 @@ impl DeliveredContent {
             group: Some(self.group),
             is_prefetched: self.is_prefetched,
             counts_children: true,
+            counts_entry: true,
         }
     }
 }

@@ -203,7 +203,7 @@ impl Recorder {
         bytes: Bytes,
         tag: Option<(TagVerdict, Timestamp)>,
     ) {
-        if self.objects.is_full_for(view.upstream.group) {
+        if self.objects.is_full_for(content.group) {
             return;
         }
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);

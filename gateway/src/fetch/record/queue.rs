@@ -108,9 +108,15 @@ impl PendingRecord {
     /// The completion to record. The caller replaces key and token by those of the lease.
     pub(super) fn completion(&self, now: Timestamp, region: &RegionId) -> Completion {
         let tag = self.tag.clone().map(|(verdict, answered_at)| match verdict {
-            TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, .. } => {
-                TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age: now.since(answered_at) }
-            }
+            TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, group, .. } => TagVerdict::Names {
+                digest,
+                upstream_etag,
+                registry,
+                not_here,
+                routing,
+                group,
+                age: now.since(answered_at),
+            },
             not_here @ TagVerdict::NotHere { .. } => not_here,
         });
         Completion {

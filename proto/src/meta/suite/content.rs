@@ -181,6 +181,7 @@ pub(super) async fn content_access_by_head_requires_a_delivery_by_the_same_regis
             region: region(),
             media_type: MediaType::octet_stream(),
             kind: ContentKind::Blob,
+            group: None,
         });
         store.propose(command).await
     };
@@ -281,7 +282,7 @@ pub(super) async fn a_route_counts_negative_answers_and_is_removed_by_a_purge<S:
 
 pub(super) async fn usage_adds_up<S: MetaStore + Leases>(store: &S) {
     prepared(store).await;
-    let touch = |downloads, at| Touch { entry: tag(1, "1.0"), downloads, downloaded_at: Timestamp(at) };
+    let touch = |downloads, at| Touch { entry: tag(1, "1.0"), group: None, downloads, downloaded_at: Timestamp(at) };
     assert_eq!(store.usage(&tag(1, "1.0"), Consistency::Linearizable).await, Ok(None));
     store
         .propose(Command::RecordUsage { region: None, touches: vec![touch(3, 50), touch(1, 40)] })

@@ -25,7 +25,7 @@ pub(super) async fn entries_are_listed<S: MetaStore + Leases>(store: &S) {
     let (key, token) = acquire(store, session, &entry).await;
     store.complete(manifest_completion(key, token, &entry)).await.expect("recorded");
     fill(store, session, &blob(1, "library/y")).await;
-    let touch = Touch { entry: entry.clone(), downloads: 3, downloaded_at: Timestamp(50) };
+    let touch = Touch { entry: entry.clone(), group: None, downloads: 3, downloaded_at: Timestamp(50) };
     store.propose(Command::RecordUsage { region: None, touches: vec![touch] }).await.expect("recorded");
 
     let first = page(store, 1, None, 1, 2).await;

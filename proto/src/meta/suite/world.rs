@@ -155,6 +155,7 @@ pub(super) fn delivered(token: FencingToken) -> Delivered {
         group: None,
         is_prefetched: false,
         counts_children: true,
+        counts_entry: true,
     }
 }
 
@@ -206,6 +207,7 @@ pub(super) fn manifest_completion(key: LeaseKey, token: FencingToken, entry: &En
         not_here: vec![UpstreamId(1)],
         routing: Revision(3),
         age: Duration::ZERO,
+        group: None,
     };
     Completion { delivered: Some(delivered), tag: Some(verdict), ..completion(key, token, entry) }
 }

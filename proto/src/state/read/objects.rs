@@ -88,7 +88,7 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
 /// When a repository last used content: at least when it got access to it.
 fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
     let key = table::entry_key(entry);
-    let needed = load::<LastNeeded>(rows, Table::Needs, &key)?.map(|needed| needed.at);
+    let needed = load::<LastNeeded>(rows, Table::Needs, &key)?.map(|needed| needed.at).filter(|at| at.0 > 0);
     let used = needed.max(single::usage(rows, entry)?.map(|usage| usage.downloaded_at));
     let Reference::Digest(digest) = &entry.reference else { return Ok(used.unwrap_or_default()) };
     if let Some(used) = used {

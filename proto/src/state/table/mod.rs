@@ -30,7 +30,7 @@
 //! | 26 | daily uses | day, registry, upstream, repository, tag or none, account (the last four are empty for the common row) | `UseCounts` | daily uses |
 //! | 27 | day rows | day; or day, group | `DayRows` | the same |
 //! | 28 | children | upstream, repository, digest of a manifest | `Children` | completion of a manifest |
-//! | 29 | needs | upstream, repository, reference | `Need` | access counts |
+//! | 29 | needs | upstream, repository, reference | `Need` | records, access counts |
 //! | 30 | cleanups | id of the group | `Cleanup` | cleanups under way |
 //! | 31 | references | digest, upstream, repository | empty | the same as content access |
 //! | 32 | objects | digest, region | `StoredObject` | the same as locations, access counts |

@@ -412,10 +412,13 @@ pub struct Children {
     pub digests: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// When an entry was last needed without being downloaded.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Need {
     #[prost(uint64, tag = "1")]
     pub at: u64,
+    /// that have used the entry
+    #[prost(uint64, repeated, tag = "180")]
+    pub groups: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Usage {
@@ -457,8 +460,11 @@ pub struct Indexed {
     /// in a manifest
     #[prost(uint32, tag = "170")]
     pub descriptors: u32,
+    /// the group that it counts for, if not the upstream's
+    #[prost(uint64, optional, tag = "180")]
+    pub guest: ::core::option::Option<u64>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EntryCount {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
@@ -467,6 +473,16 @@ pub struct EntryCount {
     /// in their manifests
     #[prost(uint64, tag = "170")]
     pub descriptors: u64,
+    #[prost(message, repeated, tag = "180")]
+    pub guests: ::prost::alloc::vec::Vec<GuestEntries>,
+}
+/// The part of an upstream's entries that counts for a group that it is shared with.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GuestEntries {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint64, tag = "2")]
+    pub weight: u64,
 }
 /// The progress of indexing.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1400,6 +1416,9 @@ pub struct Delivered {
     /// false in records from before the quota counted them
     #[prost(bool, tag = "170")]
     pub counts_children: bool,
+    /// for the group; false in records from before entries had groups
+    #[prost(bool, tag = "180")]
+    pub counts_entry: bool,
 }
 /// The upstream answered that the tag names this digest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1418,6 +1437,9 @@ pub struct Names {
     /// time from the answer to the command
     #[prost(uint64, tag = "6")]
     pub age_ms: u64,
+    /// that pulls; absent from gateways of the previous version
+    #[prost(uint64, optional, tag = "180")]
+    pub group: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotHere {
@@ -1467,6 +1489,9 @@ pub struct RecordAccess {
     pub media_type: ::prost::alloc::string::String,
     #[prost(enumeration = "ContentKind", tag = "6")]
     pub kind: i32,
+    /// that pulls; absent from gateways of the previous version
+    #[prost(uint64, optional, tag = "180")]
+    pub group: ::core::option::Option<u64>,
 }
 /// Indexes the next entries that were recorded before the index existed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1479,6 +1504,9 @@ pub struct Touch {
     pub downloads: u64,
     #[prost(uint64, tag = "3")]
     pub downloaded_at: u64,
+    /// that used it; absent from gateways of the previous version
+    #[prost(uint64, optional, tag = "180")]
+    pub group: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecordUsage {
@@ -1930,7 +1958,7 @@ pub struct EntryCounts {
     #[prost(message, repeated, tag = "1")]
     pub upstreams: ::prost::alloc::vec::Vec<UpstreamEntries>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpstreamEntries {
     #[prost(uint64, tag = "1")]
     pub upstream: u64,

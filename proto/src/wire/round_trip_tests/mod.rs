@@ -261,7 +261,7 @@ proptest! {
         let upstream = UpstreamId(b);
         let keep = maybe.map(|at| Duration::from_secs(at.0));
         assert_round_trip(&Cleanup { run: token, progress_at: updated_at, upstream, after, deleted_entries, deleted_bytes, keep });
-        assert_round_trip(&LastNeeded { at: created_at });
+        assert_round_trip(&LastNeeded { at: created_at, groups: [GroupId(created_at.0)].into() });
         assert_round_trip(&Children(vec![Digest::Sha256(public), Digest::sha256(&public)]));
         let policy = CleanupPolicy {
             group: GroupId(b),
@@ -298,9 +298,9 @@ proptest! {
         (has_next, is_cut) in any::<(bool, bool)>(),
         (kind, after) in (kind(), option::of(any::<Vec<u8>>())),
     ) {
-        assert_round_trip(&Indexed { kind, descriptors: 7 });
-        assert_round_trip(&EntryCount { epoch: Epoch(upstream), entries: page, descriptors: upstream });
-        assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page })]));
+        assert_round_trip(&Indexed { kind, descriptors: 7, guest: Some(GroupId(page)) });
+        assert_round_trip(&EntryCount { epoch: Epoch(upstream), entries: page, descriptors: upstream, guests: [(GroupId(page), upstream)].into() });
+        assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page, guests: [].into() })]));
         assert_query_round_trip(Query::EntryCounts);
         assert_round_trip(&ObjectIndexing::References { after: after.clone() });
         assert_round_trip(&ObjectIndexing::Locations { after: after.clone() });

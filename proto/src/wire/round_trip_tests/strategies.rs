@@ -172,6 +172,7 @@ pub(super) fn delivered() -> impl Strategy<Value = Delivered> {
                 group: group.map(GroupId),
                 is_prefetched: copied,
                 counts_children,
+                counts_entry: lists_children,
             }
         },
     )
@@ -188,6 +189,7 @@ pub(super) fn verdict() -> impl Strategy<Value = TagVerdict> {
             not_here: not_here.into_iter().map(UpstreamId).collect(),
             routing: Revision(routing),
             age: Duration::from_millis(age),
+            group: registry.map(|_| GroupId(age)),
         },
     );
     let not_here =
@@ -450,11 +452,20 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
     let access_by_head = (entry(), any::<(u64, u64)>(), region(), media(), kind()).prop_map(
         |(entry, (epoch, began), region, media_type, kind)| {
             let (upstream_epoch, began) = (Epoch(epoch), Revision(began));
-            Command::RecordAccess(AccessByHead { entry, upstream_epoch, began, region, media_type, kind })
+            Command::RecordAccess(AccessByHead {
+                entry,
+                upstream_epoch,
+                began,
+                region,
+                media_type,
+                kind,
+                group: Some(GroupId(epoch)),
+            })
         },
     );
     let touch = (entry(), any::<u64>(), time()).prop_map(|(entry, downloads, downloaded_at)| Touch {
         entry,
+        group: Some(GroupId(downloads)),
         downloads,
         downloaded_at,
     });
