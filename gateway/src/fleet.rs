@@ -1,5 +1,5 @@
-//! Reports that gateways exchange with each keep-alive, through the raft leader: their load, and the circuit breaker
-//! state of upstreams.
+//! Reports that gateways exchange with each keep-alive, through the raft leader: their load, the circuit breaker
+//! state of upstreams, and the sign-ins that worked.
 //!
 //! No pull waits for these reports. Without them, each gateway relies on its own observations.
 

@@ -125,7 +125,7 @@ mod namespace;
 mod policy;
 mod pull;
 mod refused_sign_ins;
-mod remembered;
+pub mod remembered;
 mod resolve;
 pub mod seal;
 pub mod secret_parts;

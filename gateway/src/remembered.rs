@@ -1,4 +1,4 @@
-//! Remembers answers for a while: "not here", faults, challenges, tokens.
+//! Remembers answers for a while: "not here", faults, challenges, tokens, lists, rate budgets, pauses.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -9,10 +9,34 @@ use roadstead_proto::domain::time::Timestamp;
 
 use crate::cache::Cache;
 
-/// Answers, each for a time of its own. The time begins when the answer arrives, and reading does not renew it. So only the
-/// code that sends the request may insert its answer.
+/// An answer and how long it counts. The time begins when the upstream gave the answer, and reading does not renew it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Timed<V> {
+    pub answer: V,
+    pub at: Timestamp,
+    pub validity: Duration,
+}
+
+impl<V> Timed<V> {
+    pub fn until(&self) -> Timestamp {
+        self.at.after(self.validity)
+    }
+
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        now < self.until()
+    }
+
+    /// Ends the answer if the contrary was observed after it.
+    pub fn disprove(&mut self, observed_at: Timestamp) {
+        if self.at < observed_at {
+            self.validity = Duration::ZERO;
+        }
+    }
+}
+
+/// [`Timed`] answers by key. Only the code that sends the request may insert its answer.
 pub(crate) struct Remembered<K, V> {
-    answers: Cache<K, (V, Timestamp)>,
+    answers: Cache<K, Timed<V>>,
     clock: Arc<dyn Clock>,
 }
 
@@ -44,18 +68,22 @@ where
         clock: Arc<dyn Clock>,
         weigh: impl Fn(&K, &V) -> u32 + Send + Sync + 'static,
     ) -> Self {
-        Self { answers: Cache::weighed(capacity, move |key, (answer, _)| weigh(key, answer)), clock }
+        Self { answers: Cache::weighed(capacity, move |key, timed: &Timed<V>| weigh(key, &timed.answer)), clock }
     }
 
     /// Remembers an answer that has just arrived.
-    pub(crate) fn insert(&self, key: K, answer: V, time: Duration) {
-        self.answers.insert(key, (answer, self.clock.now().after(time)));
+    pub(crate) fn insert(&self, key: K, answer: V, validity: Duration) {
+        self.answers.insert(key, Timed { answer, at: self.clock.now(), validity });
     }
 
     /// The answer, until its time is over.
     pub(crate) fn get(&self, key: &K) -> Option<V> {
-        let (answer, until) = self.answers.get(key)?;
-        (self.clock.now() < until).then_some(answer)
+        self.last(key).filter(|timed| timed.is_valid(self.clock.now())).map(|timed| timed.answer)
+    }
+
+    /// The last answer, even if its time is over.
+    pub(crate) fn last(&self, key: &K) -> Option<Timed<V>> {
+        self.answers.get(key)
     }
 
     pub(crate) fn remove(&self, key: &K) {

@@ -11,17 +11,16 @@ use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::UpstreamId;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::upstream::CredentialId;
 
-use crate::cache::Cache;
 use crate::cache_status::CacheStatus;
-use crate::fetch::error::FetchError;
+use crate::fetch::error::{FetchError, upstream_fault};
 use crate::meta::snapshot::UpstreamView;
 use crate::policy::Permit;
 use crate::remembered::Remembered;
 use crate::single_flight::{FlightRole, SingleFlight};
 use crate::upstream::deadline::Deadline;
-use crate::upstream::error::UpstreamAnswer;
+use crate::upstream::error::{UpstreamAnswer, UpstreamFault};
 
 /// Time limit of a whole list, all pages together: less than the minute after which proxies give up.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(45);
@@ -33,25 +32,14 @@ const LISTING_MEMORY: u64 = 16 * 1024 * 1024;
 
 type ListKey<S> = (UpstreamId, Epoch, RepositoryName, S);
 
-#[derive(Debug, Clone)]
-struct CachedList<V> {
-    answer: UpstreamAnswer<V>,
-    at: Timestamp,
-}
-
 /// Lists by upstream, repository and subject.
 pub(super) struct ListCache<S, V> {
-    cached: Cache<ListKey<S>, CachedList<V>>,
+    /// Each with the credentials that it was fetched with. After a new password, it is stale.
+    cached: Remembered<ListKey<S>, (UpstreamAnswer<V>, CredentialId)>,
     /// Recent failures, so that a client that asks in a loop does not cause upstream requests in a loop.
-    failures: Remembered<ListKey<S>, FetchError>,
+    failures: Remembered<(ListKey<S>, CredentialId), FetchError>,
     clock: Arc<dyn Clock>,
-    flights: SingleFlight<ListKey<S>, Result<UpstreamAnswer<V>, FetchError>>,
-}
-
-impl<S, V> std::fmt::Debug for ListCache<S, V> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ListCache")
-    }
+    flights: SingleFlight<(ListKey<S>, CredentialId), Result<UpstreamAnswer<V>, FetchError>>,
 }
 
 /// Bytes that a cached list takes besides its content.
@@ -64,24 +52,19 @@ where
 {
     /// An empty cache. `weight` returns the bytes of a list.
     pub(super) fn new(weight: fn(&V) -> usize, clock: Arc<dyn Clock>) -> Self {
-        let weigh = move |_: &ListKey<S>, cached: &CachedList<V>| {
-            let content = if let UpstreamAnswer::Here(value) = &cached.answer { weight(value) } else { 0 };
+        let weigh = move |_: &ListKey<S>, (answer, _): &(UpstreamAnswer<V>, CredentialId)| {
+            let content = if let UpstreamAnswer::Here(value) = answer { weight(value) } else { 0 };
             u32::try_from(content + OVERHEAD).unwrap_or(u32::MAX)
         };
-        let cached = Cache::weighed(LISTING_MEMORY, weigh);
+        let cached = Remembered::weighed(LISTING_MEMORY, Arc::clone(&clock), weigh);
         let failures = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         Self { cached, failures, clock, flights: SingleFlight::default() }
     }
 
     pub(super) fn forget(&self, purged: Option<UpstreamId>) {
-        let Some(purged) = purged else {
-            self.cached.clear();
-            self.failures.clear();
-            return;
-        };
-        let is_purged = |(upstream, ..): &ListKey<S>| *upstream == purged;
-        self.cached.iter().filter(|cached| is_purged(&cached.0)).for_each(|cached| drop(self.cached.remove(&cached.0)));
-        self.failures.remove_if(is_purged);
+        let is_purged = |(upstream, ..): &ListKey<S>| purged.is_none_or(|purged| *upstream == purged);
+        self.cached.remove_if(is_purged);
+        self.failures.remove_if(|(list, _)| is_purged(list));
     }
 
     /// The list of one upstream. `request` fetches it if no fresh one is cached.
@@ -95,54 +78,55 @@ where
     where
         F: Future<Output = Result<UpstreamAnswer<V>, FetchError>> + Send + 'static,
     {
-        let key = (view.upstream.id, view.upstream.epoch, permit.repository().clone(), subject);
-        let (cached, now) = (self.cached.get(&key), self.clock.now());
-        if let Some(cached) = &cached
-            && now.since(cached.at) < validity(&cached.answer)
-        {
-            return Ok((cached.answer.clone(), CacheStatus::Hit));
+        let list = (view.upstream.id, view.upstream.epoch, permit.repository().clone(), subject);
+        let (key, credential) = ((list.clone(), view.source.credential), view.source.credential);
+        if let Some((answer, _)) = self.cached.get(&list).filter(|cached| cached.1 == credential) {
+            return Ok((answer, CacheStatus::Hit));
         }
         // An expired list may be served, but not an expired "not here".
-        let stale = cached.filter(|cached| {
-            matches!(cached.answer, UpstreamAnswer::Here(_))
-                && now.since(cached.at) < LISTING_VALIDITY.saturating_add(view.upstream.settings.stale_if_error)
-        });
-        let total = if stale.is_some() { limits::UPSTREAM_STALE_DEADLINE } else { LISTING_TIMEOUT };
+        let stale = || {
+            let cached = self.cached.last(&list).filter(|cached| matches!(cached.answer.0, UpstreamAnswer::Here(_)))?;
+            let by = self.clock.now().since(cached.until());
+            (by < view.upstream.settings.stale_if_error).then_some((cached.answer.0, by))
+        };
         let fetch = |requesters| {
-            let request = request(Deadline::of(&requesters, total));
-            let (cached, failures) = (self.cached.clone(), self.failures.clone());
-            let (clock, key) = (Arc::clone(&self.clock), key.clone());
+            let request = request(Deadline::of(&requesters, LISTING_TIMEOUT));
+            let (cached, failures, key) = (self.cached.clone(), self.failures.clone(), key.clone());
             async move {
                 let answer = request.await;
                 match &answer {
-                    Ok(answer) => cached.insert(key, CachedList { answer: answer.clone(), at: clock.now() }),
-                    Err(error) if error.applies_to_others() => failures.insert(key, error.clone(), limits::FAULT_TTL),
+                    Ok(answer) => cached.insert(key.0, (answer.clone(), credential), validity(answer)),
+                    Err(error) if error.applies_to_others() => {
+                        if error.denial().is_some() || matches!(error, FetchError::Withdrawn { .. }) {
+                            cached.remove(&key.0);
+                        }
+                        let validity = error.retry_after().unwrap_or(Duration::MAX).min(limits::FAULT_TTL);
+                        failures.insert(key, error.clone(), validity);
+                    }
                     Err(_) => {}
                 }
                 answer
             }
         };
-        let fetched = match self.failures.get(&key) {
-            Some(error) => Err(error),
-            None => match self.flights.run_for(permit.requester(), key.clone(), fetch).await {
-                Ok((answer, role)) => answer.map(|answer| (answer, role)),
-                Err(_) => Err(FetchError::Abandoned),
+        let error = match self.failures.get(&key) {
+            Some(error) => error,
+            // A request with a stale list stops waiting. The fetch continues, so that a slow upstream can still answer.
+            None => tokio::select! {
+                biased;
+                fetched = self.flights.run_for(permit.requester(), key.clone(), fetch) => match fetched {
+                    Ok((Ok(answer), FlightRole::Led)) => return Ok((answer, CacheStatus::Miss)),
+                    Ok((Ok(answer), _)) => return Ok((answer, CacheStatus::Collapsed)),
+                    Ok((Err(error), _)) => error,
+                    Err(_) => FetchError::Abandoned,
+                },
+                () = tokio::time::sleep(limits::UPSTREAM_STALE_DEADLINE), if stale().is_some() => {
+                    let error = upstream_fault(view, UpstreamFault::Timeout(limits::UPSTREAM_STALE_DEADLINE));
+                    self.failures.insert(key.clone(), error.clone(), limits::FAULT_TTL);
+                    error
+                }
             },
         };
-        let error = match fetched {
-            Ok((answer, role)) => {
-                let status = if role == FlightRole::Led { CacheStatus::Miss } else { CacheStatus::Collapsed };
-                return Ok((answer, status));
-            }
-            Err(error) => error,
-        };
-        match stale {
-            None => Err(error),
-            Some(cached) => {
-                let by = now.since(cached.at).saturating_sub(LISTING_VALIDITY);
-                Ok((cached.answer, CacheStatus::Stale { reason: error.reason(), by }))
-            }
-        }
+        stale().map(|(answer, by)| (answer, CacheStatus::Stale { reason: error.reason(), by })).ok_or(error)
     }
 }
 

@@ -27,6 +27,7 @@ use crate::concurrency::{ConcurrencyLimits, Requester};
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::Resolver;
 use crate::upstream::UpstreamClient;
+use crate::upstream::listing::ReferrersAnswer;
 use list_cache::ListCache;
 
 /// Lists tags and referrers.
@@ -35,7 +36,7 @@ pub struct Lister {
     metadata: Arc<MetadataCache>,
     resolver: Arc<Resolver>,
     tags: ListCache<(), tags::Tags>,
-    referrers: ListCache<Digest, referrers::ReferrersParts>,
+    referrers: ListCache<Digest, ReferrersAnswer>,
     /// Limits the referrer lists that are merged at once.
     unions: ConcurrencyLimits<Requester>,
 }

@@ -13,16 +13,12 @@ use super::list_cache::LISTING_VALIDITY;
 use super::{Lister, index};
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::{FetchError, upstream_fault};
+use crate::manifest;
 use crate::meta::snapshot::UpstreamView;
+use crate::metadata_cache::MetadataCache;
 use crate::policy::Permit;
-use crate::resolve::Resolver;
-use crate::upstream::client::UpstreamClient;
-use crate::upstream::deadline::Deadline;
-use crate::upstream::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::upstream::error::{UpstreamAnswer, UpstreamFault};
 use crate::upstream::listing::{self, ReferrersAnswer};
-
-/// The indexes in which one upstream lists referrers.
-pub(super) type ReferrersParts = Arc<[Bytes]>;
 
 /// The referrers of a manifest.
 #[derive(Debug, Clone)]
@@ -35,8 +31,8 @@ pub struct ReferrersList {
     pub partial: bool,
 }
 
-pub(super) fn weight(parts: &ReferrersParts) -> usize {
-    parts.iter().map(Bytes::len).sum()
+pub(super) fn weight(answer: &ReferrersAnswer) -> usize {
+    if let ReferrersAnswer::Listed(parts) = answer { parts.iter().map(Bytes::len).sum() } else { 0 }
 }
 
 /// Longest algorithm name and hash in a fallback tag (distribution specification, "Referrers Tag Schema").
@@ -67,14 +63,10 @@ impl Lister {
         let (mut parts, mut status, mut failed, mut has_answer) = (Vec::new(), CacheStatus::Hit, None, false);
         for (position, (view, answer)) in views.iter().zip(answers).enumerate() {
             match answer {
-                Ok((UpstreamAnswer::Here(pages), page_status)) => {
+                Ok((pages, page_status)) => {
                     has_answer = true;
                     status = status.or(page_status);
-                    parts.extend(pages.iter().cloned());
-                }
-                Ok((UpstreamAnswer::NotHere(_), page_status)) => {
-                    has_answer = true;
-                    status = status.or(page_status);
+                    parts.extend(pages);
                 }
                 // Without the answer of the upstream that has the image, an empty list could be wrong.
                 Err(error) if is_source_known && position == 0 => return Err(error),
@@ -97,7 +89,7 @@ impl Lister {
         let _permit = self.unions.take(&permit.requester().key()).await;
         let artifact_type = artifact_type.map(str::to_owned);
         let union = offload(move || index::union(&parts, artifact_type.as_deref())).await;
-        // Each part was parsed before it was cached.
+        // Each part was parsed before.
         let index = union.ok().and_then(Result::ok).ok_or(FetchError::Abandoned)?;
         Ok(ReferrersList { index, status, partial })
     }
@@ -120,78 +112,55 @@ impl Lister {
         (source.iter().chain(others).cloned().collect(), is_source_known)
     }
 
+    /// The indexes in which one upstream lists referrers.
     async fn of_upstream(
         &self,
         permit: &Permit,
         view: &Arc<UpstreamView>,
         subject: &Digest,
-    ) -> Result<(UpstreamAnswer<ReferrersParts>, CacheStatus), FetchError> {
-        let request = ReferrersRequest {
-            client: Arc::clone(&self.client),
-            resolver: Arc::clone(&self.resolver),
-            permit: permit.at(view),
-            view: Arc::clone(view),
-            subject: *subject,
-        };
-        let repository = permit.repository();
-        let fetch = move |deadline| async move { request.send(deadline).await };
-        let answer = self.referrers.of(permit, view, *subject, fetch).await?;
-        if let (UpstreamAnswer::Here(parts), CacheStatus::Miss) = &answer {
-            self.record_children(view, repository, parts);
-        }
-        Ok(answer)
-    }
-
-    /// Records which manifests an upstream lists, so that it is asked for them first.
-    fn record_children(&self, view: &UpstreamView, repository: &RepositoryName, parts: &ReferrersParts) {
-        for children in parts.iter().filter_map(|part| index::children(part).ok()) {
-            self.metadata.insert_children(view, repository, &children);
-        }
-    }
-}
-
-struct ReferrersRequest {
-    client: Arc<UpstreamClient>,
-    resolver: Arc<Resolver>,
-    permit: Permit,
-    view: Arc<UpstreamView>,
-    subject: Digest,
-}
-
-impl ReferrersRequest {
-    async fn send(self, deadline: Deadline) -> Result<UpstreamAnswer<ReferrersParts>, FetchError> {
-        let repository = self.permit.repository();
-        match listing::referrers(&self.client, &self.view, repository, &self.subject, &deadline).await {
-            Ok(UpstreamAnswer::Here(ReferrersAnswer::Listed(parts))) => self.checked(parts),
-            // A registry without the API may also answer with 404.
-            Ok(
-                UpstreamAnswer::Here(ReferrersAnswer::Unsupported) | UpstreamAnswer::NotHere(UpstreamMiss::NotFound),
-            ) => self.fallback().await,
-            Ok(UpstreamAnswer::NotHere(not_here)) => Ok(UpstreamAnswer::NotHere(not_here)),
-            Err(fault) => Err(upstream_fault(&self.view, fault)),
-        }
-    }
-
-    /// Reads the fallback tag. It is a list, and as fresh as other lists.
-    async fn fallback(&self) -> Result<UpstreamAnswer<ReferrersParts>, FetchError> {
-        let Some(tag) = fallback_tag(&self.subject) else { return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) };
-        match self.resolver.recent_tag(&self.permit, &tag, LISTING_VALIDITY).await {
-            Ok(resolved) => self.checked(vec![resolved.manifest.bytes]),
-            Err(FetchError::NotFound | FetchError::Withdrawn { .. }) => {
-                Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))
+    ) -> Result<(Vec<Bytes>, CacheStatus), FetchError> {
+        let owned = || (Arc::clone(&self.metadata), Arc::clone(view), permit.repository().clone());
+        let ((metadata, source, repository), client, subject) = (owned(), Arc::clone(&self.client), *subject);
+        let fetch = move |deadline| async move {
+            let answer = listing::referrers(&client, &source, &repository, &subject, &deadline).await;
+            if let Ok(UpstreamAnswer::Here(ReferrersAnswer::Listed(parts))) = &answer {
+                parts.iter().try_for_each(|part| record_children(&metadata, &source, &repository, part))?;
             }
+            answer.map_err(|fault| upstream_fault(&source, fault))
+        };
+        let (answer, status) = self.referrers.of(permit, view, subject, fetch).await?;
+        let tag = match (answer, fallback_tag(&subject)) {
+            (UpstreamAnswer::Here(ReferrersAnswer::Listed(parts)), _) => return Ok((parts, status)),
+            (UpstreamAnswer::Here(ReferrersAnswer::Unsupported), Some(tag)) => tag,
+            _ => return Ok((Vec::new(), status)),
+        };
+        // The fallback tag is cached as a tag. A second copy among the lists would renew its time.
+        match self.resolver.recent_tag(&permit.at(view), &tag, LISTING_VALIDITY).await {
+            Ok(resolved) if !matches!(resolved.status, CacheStatus::Stale { reason: "not-found", .. }) => {
+                let ((metadata, source, repository), part) = (owned(), resolved.manifest.bytes.clone());
+                let _permit = self.unions.take(&permit.requester().key()).await;
+                let recorded = offload(move || record_children(&metadata, &source, &repository, &part)).await;
+                recorded.map_err(|_| FetchError::Abandoned)??;
+                Ok((vec![resolved.manifest.bytes], status.or(resolved.status)))
+            }
+            Ok(_) | Err(FetchError::NotFound | FetchError::Withdrawn { .. }) => Ok((Vec::new(), status)),
             Err(error) => Err(error),
         }
     }
+}
 
-    fn checked(&self, parts: Vec<Bytes>) -> Result<UpstreamAnswer<ReferrersParts>, FetchError> {
-        match parts.iter().try_for_each(|part| index::children(part).map(drop)) {
-            Ok(()) => Ok(UpstreamAnswer::Here(parts.into())),
-            Err(error) => {
-                Err(upstream_fault(&self.view, UpstreamFault::BadAnswer(format!("the list of referrers is {error}"))))
-            }
-        }
-    }
+/// Checks a list, and records its manifests, so that its upstream is asked for them first.
+fn record_children(
+    metadata: &MetadataCache,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    part: &[u8],
+) -> Result<(), FetchError> {
+    let children = index::children(part).ok().filter(|_| manifest::is_document(part)).ok_or_else(|| {
+        upstream_fault(view, UpstreamFault::BadAnswer("the list of referrers is not an image index".to_owned()))
+    })?;
+    metadata.insert_children(view, repository, &children);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -50,6 +50,12 @@ pub(super) enum PullError {
         hint: Option<String>,
         error: FetchError,
     },
+    /// The last upstream answered with a 404 that may be a proxy's. It is a fault, and the client gets its status.
+    UnprovenNotFound {
+        content: RequestedContent,
+        name: String,
+        error: FetchError,
+    },
     Range {
         size: u64,
     },
@@ -122,7 +128,7 @@ impl PullError {
     /// The cause for the audit log.
     pub(super) fn cause(&self) -> Option<String> {
         match self {
-            Self::Fetch { error, .. } => Some(error.cause()),
+            Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.cause()),
             Self::Denied { denial, .. } => Some(denial.to_string()),
             _ => None,
         }
@@ -224,6 +230,12 @@ fn describe(error: &PullError) -> ErrorResponse {
         PullError::Denied { name, denial } => {
             ErrorResponse::plain(StatusCode::FORBIDDEN, OciCode::Denied, format!("{name} may not be pulled: {denial}"))
         }
+        PullError::UnprovenNotFound { content, name, error } => ErrorResponse {
+            // By this header, a Roadstead that pulls from this one reads the response as a fault too.
+            header: Some((RETRY_AFTER, limits::RETRY_AFTER_DEFAULT.as_secs().to_string())),
+            message: format!("{name} may exist: {error}, but like a proxy or a registry in maintenance; try again"),
+            ..fetch(*content, name, None, &FetchError::NotFound)
+        },
         PullError::Fetch { content, name, hint, error } => fetch(*content, name, hint.as_deref(), error),
     }
 }

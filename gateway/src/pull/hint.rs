@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use http::StatusCode;
 use roadstead_proto::domain::image::Reference;
 use roadstead_proto::error::ErrorCode;
 
 use super::error::{PullError, RequestedContent};
 use crate::fetch::error::FetchError;
 use crate::policy::Permit;
+use crate::upstream::error::UpstreamFault;
 
 /// The error for a pull that no upstream could serve. If a rule excluded an upstream, the error names the rule.
 pub(super) fn fetch_error(
@@ -17,6 +19,14 @@ pub(super) fn fetch_error(
     hint: Option<String>,
     error: FetchError,
 ) -> PullError {
+    let last = permit.registry().upstreams.last().map(|view| &view.upstream.settings.name);
+    // A 404 for referrers would tell the client that Roadstead has no such API.
+    if content != RequestedContent::Referrers
+        && let FetchError::Upstream { upstream, fault: UpstreamFault::Status { status, .. } } = &error
+        && (*status, Some(upstream)) == (StatusCode::NOT_FOUND, last)
+    {
+        return PullError::UnprovenNotFound { content, name, error };
+    }
     match permit.denial() {
         Some(denial) if error.code() == ErrorCode::NotFound => PullError::Denied { name, denial: Arc::clone(denial) },
         _ => PullError::Fetch { content, name, hint, error },

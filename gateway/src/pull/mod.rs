@@ -353,7 +353,7 @@ fn ping_response() -> PullResponse {
 
 /// The response to a failed pull. The cause is logged with the request id, which the response contains.
 fn error_response(error: &PullError, id: &HeaderValue) -> PullResponse {
-    if let PullError::Fetch { name, error, .. } = error {
+    if let PullError::Fetch { name, error, .. } | PullError::UnprovenNotFound { name, error, .. } = error {
         warn!(request = ?id, %name, error = error.detail(), "pull failed");
     }
     PullResponse { response: render(error, id), cache: "none", upstream: None, cause: error.cause() }

@@ -6,17 +6,18 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::image::{Reference, RepositoryName};
 use roadstead_proto::domain::media::MediaType;
 
 use super::classify::is_head_inconclusive;
-use super::client::{UpstreamClient, UpstreamRequest};
+use super::client::UpstreamClient;
 use super::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use super::headers::{content_length, header, plain_headers};
+use super::headers::{content_length, header};
 use super::http_exchange::ExchangeError;
 use super::manifest_requests::{self, ManifestHead};
+use super::request::UpstreamRequest;
 use crate::manifest;
 use crate::meta::snapshot::UpstreamView;
 use crate::upstream::deadline::Deadline;
@@ -47,24 +48,13 @@ pub async fn get(
     offset: u64,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
-    let mut headers = plain_headers();
+    let mut request = UpstreamRequest::get("blob_get", repository, format!("blobs/{digest}"), deadline);
     if offset > 0 {
         let range = HeaderValue::from_str(&format!("bytes={offset}-"))
             .map_err(|_| UpstreamFault::BadAnswer("the Range header cannot be built".to_owned()))?;
-        headers.insert(RANGE, range);
+        request.headers.insert(RANGE, range);
     }
-    let request = UpstreamRequest {
-        kind: "blob_get",
-        method: Method::GET,
-        repository,
-        path: format!("blobs/{digest}"),
-        query: None,
-        is_blob: true,
-        headers,
-        deadline,
-        stop_at_redirect: false,
-    };
-    let response = match client.request(view, request).await? {
+    let response = match request.send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
     };
@@ -136,20 +126,17 @@ pub async fn head(
     digest: &Digest,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<Option<u64>>, UpstreamFault> {
-    let head =
-        BlobProbe { kind: "blob_head", method: Method::HEAD, headers: plain_headers(), follows_redirects: false };
-    let answer = match client.request(view, head.into_request(repository, digest, deadline)).await {
+    let mut head = UpstreamRequest::get("blob_head", repository, format!("blobs/{digest}"), deadline);
+    (head.method, head.stop_at_redirect) = (Method::HEAD, true);
+    let answer = match head.send(client, view).await {
         Err(fault) if is_head_inconclusive(&fault) => {
-            client.request(view, BlobProbe::first_byte(false).into_request(repository, digest, deadline)).await?
+            let mut probe = first_byte(repository, digest, deadline);
+            probe.stop_at_redirect = true;
+            probe.send(client, view).await?
         }
         answer => answer?,
     };
-    Ok(match answer {
-        UpstreamAnswer::Here(response) => UpstreamAnswer::Here(
-            (response.status == StatusCode::OK).then(|| content_length(&response.headers)).flatten(),
-        ),
-        UpstreamAnswer::NotHere(not_here) => UpstreamAnswer::NotHere(not_here),
-    })
+    Ok(answer.map(|response| content_length(&response.headers).filter(|_| response.status == StatusCode::OK)))
 }
 
 /// The size of a blob behind a redirect. Signed URLs do not accept HEAD, so one byte is requested.
@@ -160,16 +147,10 @@ pub async fn size(
     digest: &Digest,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<Option<u64>>, UpstreamFault> {
-    let answer = client.request(view, BlobProbe::first_byte(true).into_request(repository, digest, deadline)).await?;
-    Ok(match answer {
-        UpstreamAnswer::Here(response) if response.status == StatusCode::OK => {
-            UpstreamAnswer::Here(content_length(&response.headers))
-        }
-        UpstreamAnswer::Here(response) => {
-            UpstreamAnswer::Here(header(&response.headers, &CONTENT_RANGE).and_then(whole_size))
-        }
-        UpstreamAnswer::NotHere(not_here) => UpstreamAnswer::NotHere(not_here),
-    })
+    Ok(first_byte(repository, digest, deadline).send(client, view).await?.map(|response| match response.status {
+        StatusCode::OK => content_length(&response.headers),
+        _ => header(&response.headers, &CONTENT_RANGE).and_then(whole_size),
+    }))
 }
 
 /// Returns the body unless it is a manifest. The body is buffered for this check. If it is too slow or breaks off, it
@@ -196,40 +177,10 @@ async fn without_manifest(
 }
 
 /// A request that checks a blob without downloading it.
-struct BlobProbe {
-    kind: &'static str,
-    method: Method,
-    headers: HeaderMap,
-    /// Whether to follow a redirect. Otherwise the redirect is the result.
-    follows_redirects: bool,
-}
-
-impl BlobProbe {
-    fn first_byte(follows_redirects: bool) -> Self {
-        let mut headers = plain_headers();
-        headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
-        Self { kind: "blob_probe", method: Method::GET, headers, follows_redirects }
-    }
-
-    fn into_request<'a>(
-        self,
-        repository: &'a RepositoryName,
-        digest: &Digest,
-        deadline: &'a Deadline,
-    ) -> UpstreamRequest<'a> {
-        let Self { kind, method, headers, follows_redirects } = self;
-        UpstreamRequest {
-            kind,
-            method,
-            repository,
-            path: format!("blobs/{digest}"),
-            query: None,
-            is_blob: true,
-            headers,
-            deadline,
-            stop_at_redirect: !follows_redirects,
-        }
-    }
+fn first_byte<'a>(repository: &'a RepositoryName, digest: &Digest, deadline: &'a Deadline) -> UpstreamRequest<'a> {
+    let mut request = UpstreamRequest::get("blob_probe", repository, format!("blobs/{digest}"), deadline);
+    request.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+    request
 }
 
 /// `bytes <first>-<last>/<size or *>`.

@@ -64,22 +64,6 @@ impl Drop for TrackedBody {
     }
 }
 
-/// Reads a body of at most `max` bytes.
-pub(super) async fn read_bounded(
-    mut response: HttpResponse,
-    mut body: Buffer,
-    max: usize,
-) -> Result<Bytes, UpstreamFault> {
-    while let Some(chunk) = response.body.next().await {
-        let chunk = chunk.map_err(transport_fault)?;
-        if body.len() + chunk.len() > max {
-            return Err(UpstreamFault::BadAnswer(format!("the body is larger than {max} bytes")));
-        }
-        body.push(&chunk)?;
-    }
-    Ok(body.into_bytes())
-}
-
 /// Reads a body of at most `max` bytes and checks it against `Content-Length`. `content` names it in faults.
 pub(super) async fn read_body(
     mut response: HttpResponse,

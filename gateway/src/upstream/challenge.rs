@@ -3,6 +3,8 @@
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
 
+use super::forbidden_address::ReferredBy;
+
 /// Longest accepted parameter of a challenge. A realm is a URL, and no server accepts a longer one.
 const CHALLENGE_PARAMETER_MAX: usize = 2048;
 
@@ -27,6 +29,17 @@ impl Challenge {
     pub fn is_invalid_token(&self) -> bool {
         matches!(self, Self::Bearer { error: Some(error), .. } if error == "invalid_token")
     }
+}
+
+/// A challenge, and where it came from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct SentChallenge {
+    pub(super) challenge: Challenge,
+    pub(super) server: ReferredBy,
+    /// Whether the upstream's own origin sent it. Its credentials are used only then.
+    pub(super) is_own: bool,
+    /// Whether only `/v2/` sent it. Such a registry answers an invalid sign-in as if the repository did not exist.
+    pub(super) is_hidden: bool,
 }
 
 /// One scheme with its parameters, names in lower case.

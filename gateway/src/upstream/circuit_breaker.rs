@@ -30,6 +30,7 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::time::Timestamp;
 
 use super::error::UpstreamFault;
+use crate::remembered::Timed;
 
 /// First pause after the breaker opens; it doubles each time. Also the default `Retry-After` for clients.
 const BREAKER_PAUSE: Duration = limits::RETRY_AFTER_DEFAULT;
@@ -74,15 +75,6 @@ pub struct BreakerPermit {
     subject: u64,
 }
 
-/// The refusal of a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CircuitOpen {
-    /// What opened the breaker.
-    pub fault: UpstreamFault,
-    /// Time until the breaker admits a request.
-    pub retry_in: Duration,
-}
-
 /// A circuit breaker; see the module documentation.
 #[derive(Debug, Clone, Default)]
 pub struct CircuitBreaker {
@@ -108,8 +100,7 @@ enum BreakerState {
         subjects_differ: bool,
     },
     Open {
-        fault: UpstreamFault,
-        until: Timestamp,
+        pause: Timed<UpstreamFault>,
         probing: bool,
     },
 }
@@ -131,11 +122,11 @@ impl CircuitBreaker {
     }
 
     /// Whether a request would be refused now.
-    pub fn refusal(&self, now: Timestamp) -> Option<CircuitOpen> {
+    pub fn refusal(&self, now: Timestamp) -> Option<UpstreamFault> {
         match &self.state {
-            BreakerState::Open { fault, until, probing } if *probing || now < *until => {
+            BreakerState::Open { pause, probing } if *probing || pause.is_valid(now) => {
                 // The result of the probe is known soon, so the other requests get a short retry time.
-                Some(CircuitOpen { fault: fault.clone(), retry_in: until.since(now).max(BREAKER_PROBE_WAIT) })
+                Some(pause.answer.clone().paused(pause.until().since(now).max(BREAKER_PROBE_WAIT)))
             }
             _ => None,
         }
@@ -146,7 +137,7 @@ impl CircuitBreaker {
     ///
     /// # Errors
     /// While the breaker is open, and while another request probes.
-    pub fn admit(&mut self, subject: u64, is_resume: bool, now: Timestamp) -> Result<BreakerPermit, CircuitOpen> {
+    pub fn admit(&mut self, subject: u64, is_resume: bool, now: Timestamp) -> Result<BreakerPermit, UpstreamFault> {
         let mut probe = false;
         if !is_resume {
             if let Some(refused) = self.refusal(now) {
@@ -205,20 +196,27 @@ impl CircuitBreaker {
         let delayed_until = until.after(stagger);
         match &mut self.state {
             // The result of a probe in progress decides whether the breaker closes.
-            BreakerState::Open { until, .. } => *until = delayed_until.max(*until),
+            BreakerState::Open { pause, .. } => pause.validity = pause.validity.max(delayed_until.since(pause.at)),
             // A response closed the breaker although this wait was known. The end of a wait is only accurate to about a
             // second.
             BreakerState::Closed { .. } if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
             BreakerState::Closed { .. } => {
-                let fault = match status {
-                    StatusCode::TOO_MANY_REQUESTS => UpstreamFault::RateLimited { retry_after: None },
-                    status => UpstreamFault::Status { status, retry_after: None },
-                };
-                self.state = BreakerState::Open { fault, until: delayed_until, probing: false };
+                let answer = UpstreamFault::of_status(status, None);
+                let pause = Timed { answer, at: now, validity: delayed_until.since(now) };
+                self.state = BreakerState::Open { pause, probing: false };
                 self.generation += 1;
             }
         }
         self.applied_until = until;
+    }
+
+    /// Lets the next request probe, because the upstream answered elsewhere at `at`. A wait that it requested stays.
+    pub fn apply_recovery(&mut self, at: Timestamp) {
+        if let BreakerState::Open { pause, .. } = &mut self.state
+            && self.applied_until <= at
+        {
+            pause.disprove(at);
+        }
     }
 
     fn open(&mut self, fault: UpstreamFault, now: Timestamp) {
@@ -239,10 +237,11 @@ impl CircuitBreaker {
         if self.requested_wait.is_some() {
             self.applied_until = self.applied_until.max(until);
         }
-        if let BreakerState::Open { until: current, .. } = self.state {
-            until = until.max(current);
+        if let BreakerState::Open { pause, .. } = &self.state {
+            until = until.max(pause.until());
         }
-        self.state = BreakerState::Open { fault, until, probing: false };
+        let pause = Timed { answer: fault, at: now, validity: until.since(now) };
+        self.state = BreakerState::Open { pause, probing: false };
         self.generation += 1;
         self.openings += 1;
     }
@@ -339,7 +338,7 @@ mod tests {
     fn an_open_breaker_returns_the_fault_and_the_remaining_time() {
         let mut breaker = CircuitBreaker::opened_by(&limited(Some(30)));
         let refused = breaker.admit(1, false, at(12)).unwrap_err();
-        assert_eq!(refused, CircuitOpen { fault: limited(Some(30)), retry_in: Duration::from_secs(18) });
+        assert_eq!(refused, limited(Some(30)).paused(Duration::from_secs(18)));
     }
 
     #[test]
@@ -376,7 +375,7 @@ mod tests {
         let probe = breaker.admit(1, false, at(5)).unwrap();
         assert_eq!(breaker.level(), 1);
         let refused = breaker.admit(2, false, at(5)).unwrap_err();
-        assert_eq!(refused.retry_in, BREAKER_PROBE_WAIT, "the probe ends soon");
+        assert_eq!(refused.retry_after(), Some(BREAKER_PROBE_WAIT), "the probe ends soon");
         breaker.record(probe, RequestResult::Abandoned, at(5));
         let probe = breaker.admit(2, false, at(5)).unwrap();
         breaker.record(probe, RequestResult::Answered, at(6));
@@ -403,6 +402,15 @@ mod tests {
         let resumed = breaker.admit(1, true, at(2)).unwrap();
         breaker.record(resumed, RequestResult::Answered, at(2));
         assert_eq!(breaker.level(), 0);
+    }
+
+    #[test]
+    fn a_recovery_ends_only_an_earlier_pause_that_the_upstream_did_not_request() {
+        for (fault, recovered_at, ends) in [(down(), 1, true), (down(), 0, false), (limited(Some(30)), 1, false)] {
+            let mut breaker = CircuitBreaker::opened_by(&fault);
+            breaker.apply_recovery(at(recovered_at));
+            assert_eq!(breaker.refusal(at(2)).is_none(), ends, "{fault}");
+        }
     }
 
     proptest! {

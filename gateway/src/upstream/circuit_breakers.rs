@@ -22,7 +22,7 @@ use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::SourceId;
 use tracing::{info, warn};
 
-use super::circuit_breaker::{BreakerPermit, CircuitBreaker, CircuitOpen, RequestResult, counts_as_failure};
+use super::circuit_breaker::{BreakerPermit, CircuitBreaker, RequestResult, counts_as_failure};
 use super::error::{UpstreamAnswer, UpstreamFault};
 use super::rate_limit::RateLimitStatus;
 use crate::cache::Cache;
@@ -30,7 +30,7 @@ use crate::meta::snapshot::UpstreamView;
 use crate::metrics::Metrics;
 
 /// Most sources in one report to the other gateways: about 100 KiB a second.
-const REPORTED_SOURCES_MAX: usize = 1000;
+pub(super) const REPORTED_SOURCES_MAX: usize = 1000;
 
 /// The kind of content that a request is for; each kind has its own breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,11 +60,18 @@ struct SourceHealth {
     identity: Option<String>,
     /// The upstreams with this source, for the gauges. They are few, because they share one address and account.
     upstreams: Vec<UpstreamId>,
+    /// When a connection test of this gateway last worked, or a response closed one of its breakers.
+    recovered_at: Option<Timestamp>,
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
 }
 
 impl SourceHealth {
+    fn apply_recovery(&mut self, at: Timestamp) {
+        self.blobs.apply_recovery(at);
+        self.manifests.apply_recovery(at);
+    }
+
     fn breaker(&mut self, circuit: Circuit) -> &mut CircuitBreaker {
         match circuit {
             Circuit::Blobs => &mut self.blobs,
@@ -130,10 +137,8 @@ impl CircuitBreakers {
             }
             permit
         };
-        let permit = permit.map_err(|open| {
-            let fault = open_fault(open);
+        let permit = permit.inspect_err(|fault| {
             self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
-            fault
         })?;
         Ok(RequestGuard {
             health,
@@ -152,26 +157,34 @@ impl CircuitBreakers {
     /// The fault with which a request would be refused now. The call does not count as a request.
     pub(super) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Timestamp) -> Option<UpstreamFault> {
         let health = self.sources.get(&key(view))?;
-        lock(&health).breaker(circuit).refusal(now).map(open_fault)
+        lock(&health).breaker(circuit).refusal(now)
     }
 
     /// Records the rate budget that a response reports.
     pub(super) fn record_rate_budget(&self, view: &UpstreamView, headers: &HeaderMap, now: Timestamp) {
         let Some(reading) = RateLimitStatus::from_headers(headers, now) else { return };
-        self.metrics.rate_budget(view.upstream.id, reading.limit, reading.remaining);
+        self.metrics.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
         let health = self.sources.get_or_default(&key(view));
         let mut locked = lock(&health);
-        if reading.remaining == 0 && locked.budget.as_ref().is_none_or(|before| before.remaining > 0) {
+        if reading.answer.remaining == 0 && locked.budget.as_ref().is_none_or(|before| before.answer.remaining > 0) {
             warn!(
-                upstream = %view.upstream.id, limit = ?reading.limit, window = ?reading.window,
-                counted_as = reading.identity.as_deref().unwrap_or_default(),
+                upstream = %view.upstream.id, limit = ?reading.answer.limit, window = ?reading.validity,
+                counted_as = reading.answer.identity.as_deref().unwrap_or_default(),
                 "the rate budget of an upstream is used up: cached tags stay valid until its window ends"
             );
         }
-        locked.identity.clone_from(&reading.identity);
+        locked.identity.clone_from(&reading.answer.identity);
         if locked.budget.as_ref().is_none_or(|before| reading.supersedes(before)) {
             (locked.budget, locked.is_local) = (Some(reading), true);
         }
+    }
+
+    /// Records that a connection test worked.
+    pub(super) fn record_recovery(&self, view: &UpstreamView, now: Timestamp) {
+        let health = self.sources.get_or_default(&key(view));
+        let mut locked = lock(&health);
+        locked.recovered_at = Some(now);
+        locked.apply_recovery(now);
     }
 
     /// The valid rate budgets and waits that sources reported to this gateway, for the other gateways.
@@ -183,12 +196,12 @@ impl CircuitBreakers {
                 breaker.requested_wait(now).map(|(left, status)| RetryAfter { left, status: status.as_u16() })
             };
             SourceStatus {
-                group: *group,
-                source: source.clone(),
                 counted: locked.identity.clone(),
                 rate: locked.budget.as_ref().filter(|_| locked.is_local).and_then(|reading| reading.to_reading(now)),
                 blobs: wait(&locked.blobs),
                 manifests: wait(&locked.manifests),
+                recovered: locked.recovered_at.map(|at| now.since(at)),
+                ..SourceStatus::new(*group, source.clone())
             }
         });
         statuses.filter(SourceStatus::is_news).take(REPORTED_SOURCES_MAX).collect()
@@ -204,6 +217,9 @@ impl CircuitBreakers {
                 reading.and_then(|rate| RateLimitStatus::from_reading(rate, status.counted.clone(), requested_at));
             let health = self.sources.get_or_default(&(status.group, status.source.clone()));
             let mut locked = lock(&health);
+            if let Some(age) = status.recovered {
+                locked.apply_recovery(requested_at.before(age));
+            }
             if locked.identity.is_some() && status.counted.is_some() && locked.identity != status.counted {
                 continue;
             }
@@ -211,7 +227,7 @@ impl CircuitBreakers {
                 && locked.budget.as_ref().is_none_or(|current| reading.supersedes(current))
             {
                 for upstream in &locked.upstreams {
-                    self.metrics.rate_budget(*upstream, reading.limit, reading.remaining);
+                    self.metrics.rate_budget(*upstream, reading.answer.limit, reading.answer.remaining);
                 }
                 (locked.budget, locked.is_local) = (Some(reading), false);
             }
@@ -266,10 +282,6 @@ impl CircuitBreakers {
     }
 }
 
-fn open_fault(open: CircuitOpen) -> UpstreamFault {
-    UpstreamFault::Paused { fault: Box::new(open.fault), retry_in: open.retry_in }
-}
-
 impl RequestGuard {
     /// Records how the request ended.
     pub(super) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>, UpstreamFault>, now: Timestamp) {
@@ -288,7 +300,11 @@ impl RequestGuard {
             let breaker = locked.breaker(self.circuit);
             let before = breaker.level();
             breaker.record(permit, result.clone(), now);
-            (before, breaker.level())
+            let after = breaker.level();
+            if before != 0 && after == 0 {
+                locked.recovered_at = Some(now);
+            }
+            (before, after)
         };
         if before == after {
             return;

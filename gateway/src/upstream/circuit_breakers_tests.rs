@@ -42,19 +42,12 @@ fn headers(remaining: u64, identity: &str) -> HeaderMap {
 fn rate_status(remaining: u64, age: u64) -> SourceStatus {
     let rate = RateReading { limit: Some(100), remaining, window: 6 * HOUR, age: Duration::from_secs(age) };
     let source = view().source;
-    SourceStatus { group: GroupId(1), source, counted: None, rate: Some(rate), blobs: None, manifests: None }
+    SourceStatus { rate: Some(rate), ..SourceStatus::new(GroupId(1), source) }
 }
 
 fn wait_status(seconds: u64) -> SourceStatus {
     let wait = RetryAfter { left: Duration::from_secs(seconds), status: 429 };
-    SourceStatus {
-        group: GroupId(1),
-        source: view().source,
-        counted: None,
-        rate: None,
-        blobs: None,
-        manifests: Some(wait),
-    }
+    SourceStatus { manifests: Some(wait), ..SourceStatus::new(GroupId(1), view().source) }
 }
 
 impl CircuitBreakers {
@@ -187,12 +180,10 @@ fn source_status() -> impl Strategy<Value = SourceStatus> {
         parts.prop_map(|wait| wait.map(|(seconds, status)| RetryAfter { left: Duration::from_secs(seconds), status }))
     };
     (rate, wait(), wait()).prop_map(|(rate, blobs, manifests)| SourceStatus {
-        group: GroupId(1),
-        source: view().source,
-        counted: None,
         rate,
         blobs,
         manifests,
+        ..SourceStatus::new(GroupId(1), view().source)
     })
 }
 

@@ -1,4 +1,4 @@
-//! Reads the response of an upstream: here, not here, denied, or a fault.
+//! Reads the response of a repository, of `/v2/` or of a token endpoint: here, not here, refused, or a fault.
 //!
 //! "Not here" leads to the next upstream, which may have another image of the same name. So it must be the registry's own
 //! answer: a proxy, a firewall or a server in maintenance sends the same statuses.
@@ -13,71 +13,130 @@ use serde_json::Value;
 
 use super::challenge::{self, Challenge};
 use super::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
+use super::headers::header;
 use super::http_exchange::HttpResponse;
 use crate::buffers::Buffer;
-use crate::content_headers::API_VERSION;
-use crate::upstream::body::read_bounded;
+use crate::content_headers::{API_VERSION, DOCKER_CONTENT_DIGEST};
+use crate::upstream::body::read_body;
 use crate::upstream::deadline::Deadline;
 
 /// Most bytes that are read of an error body.
-const UPSTREAM_ERROR_BODY_MAX_BYTES: usize = 64 * 1024;
+const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
+/// The error codes with which a registry says that it does not have something.
+const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
+/// The error codes with which it gives no access to a repository.
+const NO_ACCESS: [&str; 4] = ["DENIED", "UNAUTHORIZED", "FORBIDDEN", "NAME_INVALID"];
 
-/// What a response without a fault says about the content.
-pub(super) enum Reading {
-    Here(HttpResponse),
-    NotHere(UpstreamMiss),
-    /// "Not here", if the registry sent the response. Its `/v2/` shows whether it answers at all.
-    Unproven(UpstreamMiss),
+/// A response that delivers neither content nor a token.
+pub(super) struct StatusResponse {
+    pub(super) status: StatusCode,
+    pub(super) challenge: Option<Challenge>,
+    retry_after: Option<Duration>,
+    has_api_version: bool,
+    body: ErrorBody,
 }
 
-/// Reads a response. `signed_in`: the upstream has accepted its stored credentials for this request.
-pub(super) async fn read_response(
-    response: HttpResponse,
-    buffer: Buffer,
-    deadline: &Deadline,
-    signed_in: bool,
-    now: Timestamp,
-) -> Result<Reading, UpstreamFault> {
-    let status = response.status;
-    let retry_after = retry_after(&response.headers, now);
-    match status {
-        _ if status.is_success() || status == StatusCode::RANGE_NOT_SATISFIABLE => Ok(Reading::Here(response)),
-        StatusCode::NOT_FOUND => {
-            // A response to HEAD has no body.
-            let is_registry = response.headers.contains_key(API_VERSION.0)
-                || !read_error_body(response, buffer, deadline).await.codes.is_empty();
-            let miss = UpstreamMiss::NotFound;
-            Ok(if is_registry { Reading::NotHere(miss) } else { Reading::Unproven(miss) })
+impl StatusResponse {
+    /// Reads a response. Its body counts as empty if it arrives too slowly.
+    pub(super) async fn read(response: HttpResponse, buffer: Buffer, deadline: &Deadline, now: Timestamp) -> Self {
+        let (status, headers) = (response.status, response.headers.clone());
+        let mut bytes = None;
+        if is_refusal(status) || status.is_success() || status == StatusCode::LOOP_DETECTED {
+            let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
+            bytes = deadline.limit(body).await.flatten().ok();
         }
-        StatusCode::TOO_MANY_REQUESTS => Err(UpstreamFault::RateLimited { retry_after }),
-        _ if is_policy_denial(status) || status == StatusCode::LOOP_DETECTED => {
-            Err(UpstreamFault::Denied(Box::new(denial(response, buffer, deadline).await)))
-        }
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            match challenge::choose(&response.headers) {
-                // The token is new. If the upstream calls it invalid, the response is not about this repository.
-                Some(challenge) if challenge.is_invalid_token() => {
-                    return Err(UpstreamFault::Status { status, retry_after });
-                }
-                // The token is valid but gives no access to this repository.
-                Some(Challenge::Bearer { .. }) if status == StatusCode::UNAUTHORIZED => {
-                    return Ok(Reading::NotHere(UpstreamMiss::Denied));
-                }
-                // With Basic authentication, only this response shows that the password is wrong or missing.
-                Some(Challenge::Basic) => return Err(UpstreamFault::CredentialsRefused(status)),
-                _ => {}
-            }
-            // "DENIED" is about this repository, unless the registry denies everything to this address. Any other code (an
-            // expired password at ECR, a proxy in between) says nothing about the image.
-            let is_denied = read_error_body(response, buffer, deadline).await.codes.iter().any(|code| code == "DENIED");
-            match is_denied {
-                true if signed_in && status == StatusCode::FORBIDDEN => Ok(Reading::Unproven(UpstreamMiss::Forbidden)),
-                true => Ok(Reading::Unproven(UpstreamMiss::Denied)),
-                false => Err(UpstreamFault::Status { status, retry_after }),
-            }
-        }
-        _ => Err(UpstreamFault::Status { status, retry_after }),
+        let body = ErrorBody::of(&bytes.unwrap_or_default(), header(&headers, &CONTENT_TYPE).unwrap_or_default());
+        let (challenge, retry_after) = (challenge::choose(&headers), retry_after(&headers, now));
+        Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), body }
     }
+
+    /// What the response of a repository means, if [the registry sent it](Self::is_from_registry) and the password is
+    /// right. `signed_in`: the request was authorised by the stored credentials.
+    pub(super) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
+        match (self.status, &self.challenge) {
+            // The token is new. If the upstream calls it invalid, the response is not about this repository.
+            (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
+            (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(UpstreamMiss::Denied),
+            _ if self.body.is_page => Err(self.fault()),
+            (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(UpstreamMiss::NotFound),
+            (StatusCode::UNAUTHORIZED, Some(Challenge::Basic)) if signed_in => Ok(UpstreamMiss::Denied),
+            (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&["DENIED"]) => Ok(UpstreamMiss::Forbidden),
+            _ if self.may_refuse_password() && self.has_code(&["DENIED"]) => Ok(UpstreamMiss::Denied),
+            _ => Err(self.fault()),
+        }
+    }
+
+    /// What the response of a token endpoint means, if the password is right.
+    pub(super) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
+        match self.status {
+            _ if !self.has_code(&NO_ACCESS) && !self.has_code(&UNKNOWN) => Err(self.fault()),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if !signed_in => Ok(UpstreamMiss::TokenDenied),
+            StatusCode::UNAUTHORIZED => Ok(UpstreamMiss::Denied),
+            StatusCode::FORBIDDEN => Ok(UpstreamMiss::Forbidden),
+            _ => Err(self.fault()),
+        }
+    }
+
+    /// What the response of `/v2/` means: the registry answers, with or without a challenge, or a fault.
+    pub(super) fn of_root(self, sent_password: bool) -> Result<Option<Challenge>, UpstreamFault> {
+        match (self.status, &self.challenge) {
+            (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(self.challenge),
+            _ if sent_password && self.may_refuse_password() => Err(UpstreamFault::CredentialsRefused(self.status)),
+            (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.challenge),
+            // Even 412 and 451 refuse no image here.
+            _ if !self.status.is_success() => Err(UpstreamFault::of_status(self.status, self.retry_after)),
+            _ if self.body.is_page && !self.has_api_version => Err(web_page()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether a "not here" shows by itself that the registry sent it. Otherwise `/v2/` has to show that it answers.
+    pub(super) fn is_from_registry(&self) -> bool {
+        match self.status {
+            StatusCode::NOT_FOUND => !self.body.is_page && (self.has_api_version || self.has_code(&UNKNOWN)),
+            status => status == StatusCode::UNAUTHORIZED && self.challenge.is_some(),
+        }
+    }
+
+    /// Whether a wrong password may be the cause. A web page that asks for no password is not about one.
+    pub(super) fn may_refuse_password(&self) -> bool {
+        matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            && (!self.body.is_page || self.challenge.is_some())
+    }
+
+    fn has_code(&self, codes: &[&str]) -> bool {
+        self.body.codes.iter().any(|code| codes.contains(&code.as_str()))
+    }
+
+    /// The fault, or the explicit refusal with code and message limited to what is safe for clients and log lines.
+    pub(super) fn fault(&self) -> UpstreamFault {
+        const CODE_MAX: usize = 64;
+        const MESSAGE_MAX: usize = 500;
+        let status = match self.status {
+            StatusCode::LOOP_DETECTED => self.status,
+            status if is_policy_denial(status) => StatusCode::FORBIDDEN,
+            status => return UpstreamFault::of_status(status, self.retry_after),
+        };
+        let is_code = |code: &&String| {
+            (1..=CODE_MAX).contains(&code.len()) && code.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
+        };
+        let code = self.body.codes.first().filter(is_code).map_or("DENIED", String::as_str).to_owned();
+        let message = match self.body.message.trim() {
+            "" => format!("the upstream answered {}", self.status),
+            text => text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MESSAGE_MAX).collect(),
+        };
+        UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message }))
+    }
+}
+
+/// Fails if the headers of a successful response are those of a web page instead of the content.
+pub(super) fn check_content(headers: &HeaderMap) -> Result<(), UpstreamFault> {
+    let is_html = header(headers, &CONTENT_TYPE).is_some_and(|text| text.starts_with("text/html"));
+    if is_html && !headers.contains_key(DOCKER_CONTENT_DIGEST) { Err(web_page()) } else { Ok(()) }
+}
+
+pub(super) fn web_page() -> UpstreamFault {
+    UpstreamFault::BadAnswer("a web page instead of the response of a registry".to_owned())
 }
 
 /// Whether an anonymous client may get this status although the content exists.
@@ -87,61 +146,38 @@ pub(super) fn is_refusal(status: StatusCode) -> bool {
 }
 
 /// Whether a status denies the content with a reason: a policy or a legal demand.
-pub(super) fn is_policy_denial(status: StatusCode) -> bool {
+fn is_policy_denial(status: StatusCode) -> bool {
     matches!(status, StatusCode::PRECONDITION_FAILED | StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS)
 }
 
+/// Whether a status from the target of a redirect says only that the link does not work.
+pub(super) fn is_broken_link(status: StatusCode) -> bool {
+    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS && !is_policy_denial(status)
+}
+
 /// The body of an error response. Distribution API: `{"errors": [{"code", "message", "detail"}]}`. Proxies in front of
-/// a registry send one such object alone, or text.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ErrorBody {
-    /// The codes of the errors. Empty if no registry sent the body.
-    pub(super) codes: Vec<String>,
+/// a registry send one such object alone, text, or a web page.
+struct ErrorBody {
+    codes: Vec<String>,
     message: String,
+    is_page: bool,
 }
 
 impl ErrorBody {
-    fn of(body: &[u8], is_text: bool) -> Self {
+    fn of(body: &[u8], content_type: &str) -> Self {
         let Ok(body) = serde_json::from_slice::<Value>(body) else {
-            let message = if is_text { String::from_utf8_lossy(body).into_owned() } else { String::new() };
-            return Self { message, ..Self::default() };
+            let text = String::from_utf8_lossy(body);
+            let is_page = content_type.starts_with("text/html") || text.to_ascii_lowercase().contains("<html");
+            let message = if content_type.starts_with("text/plain") { text.into_owned() } else { String::new() };
+            return Self { codes: Vec::new(), message, is_page };
         };
         let errors = body["errors"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
         let text = |error: &Value| {
             let fields = ["message", "detail", "error"].into_iter();
             fields.filter_map(|name| error[name].as_str()).find(|text| !text.trim().is_empty()).map(str::to_owned)
         };
-        Self {
-            codes: errors.iter().filter_map(|error| error["code"].as_str().map(str::to_owned)).collect(),
-            message: errors.iter().find_map(text).unwrap_or_default(),
-        }
-    }
-}
-
-/// Reads the body of an error response. The result is empty if the body arrives too slowly.
-pub(super) async fn read_error_body(response: HttpResponse, buffer: Buffer, deadline: &Deadline) -> ErrorBody {
-    let content_type = response.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let is_text = content_type.starts_with("text/plain");
-    let body = read_bounded(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES);
-    let Ok(Ok(body)) = tokio::time::timeout(deadline.remaining(), body).await else { return ErrorBody::default() };
-    ErrorBody::of(&body, is_text)
-}
-
-/// The upstream's explicit refusal, with code and message limited to what is safe for clients and log lines.
-pub(super) async fn denial(response: HttpResponse, buffer: Buffer, deadline: &Deadline) -> UpstreamDenial {
-    const CODE_MAX: usize = 64;
-    const MESSAGE_MAX: usize = 500;
-    let upstream_status = response.status;
-    let ErrorBody { codes, message } = read_error_body(response, buffer, deadline).await;
-    let is_code = |code: &String| {
-        (1..=CODE_MAX).contains(&code.len()) && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-    };
-    let message: String =
-        message.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MESSAGE_MAX).collect();
-    UpstreamDenial {
-        status: if upstream_status == StatusCode::LOOP_DETECTED { upstream_status } else { StatusCode::FORBIDDEN },
-        code: codes.into_iter().next().filter(is_code).unwrap_or_else(|| "DENIED".to_owned()),
-        message: if message.is_empty() { format!("the upstream answered {upstream_status}") } else { message },
+        let codes = errors.iter().filter_map(|error| error["code"].as_str().map(str::to_owned)).collect();
+        Self { codes, message: errors.iter().find_map(text).unwrap_or_default(), is_page: false }
     }
 }
 
@@ -184,7 +220,7 @@ mod tests {
             ("<html>by a policy", false, None, ""),
             ("[7]", false, None, ""),
         ] {
-            let parsed = ErrorBody::of(body.as_bytes(), is_text);
+            let parsed = ErrorBody::of(body.as_bytes(), if is_text { "text/plain" } else { "" });
             assert_eq!((parsed.codes.first().map(String::as_str), &*parsed.message), (code, message), "{body}");
         }
     }

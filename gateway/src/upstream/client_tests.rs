@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::upstream::classify::retry_after;
+use crate::upstream::redirect::redirect_target;
 
 fn parse_wait(text: &str, now: u64) -> Option<Duration> {
     let mut headers = HeaderMap::new();

@@ -7,22 +7,24 @@
 //! ```
 //!
 //! Until credentials have been accepted once, requests with the password run one at a time, both to token endpoints
-//! and, with Basic authentication, to the registry itself. A wrong password then costs one failed sign-in, however many
+//! and, with Basic authentication, to the registry itself. A wrong password then costs two failed sign-ins, however many
 //! pulls need it. After that, four run concurrently, and one more after each that is accepted. So the start of a fleet
-//! is soon fast. After a quiet time it is four again, so that a password change at the registry costs at most four
+//! is soon fast. After a quiet time it is four again, so that a password change at the registry costs at most five
 //! failed sign-ins, except in the middle of such a start. Changed credentials have another [`SourceId`] and start as
-//! untried.
+//! untried. A pause ends early if a sign-in works at any gateway, or if the upstream is saved again.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::StatusCode;
 use roadstead_proto::clock::Clock;
+use roadstead_proto::domain::fleet::SourceStatus;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::SourceId;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::error::UpstreamFault;
@@ -30,6 +32,7 @@ use crate::cache::Cache;
 use crate::concurrency::{ConcurrencyLimits, ConcurrencyPermit, Requester};
 use crate::meta::snapshot::UpstreamView;
 use crate::metrics::Metrics;
+use crate::remembered::Timed;
 use crate::upstream::deadline::Deadline;
 
 /// Docker Hub locks an account after some ten failed sign-ins.
@@ -60,35 +63,29 @@ pub struct RefusedCredentials {
 pub(super) struct Account {
     source: SourceId,
     upstream: UpstreamId,
-    group: GroupId,
+    pub(super) group: GroupId,
     name: String,
+    saved_at: Timestamp,
 }
 
 impl Account {
     pub(super) fn of(view: &UpstreamView) -> Self {
         let upstream = &view.upstream;
-        let name = upstream.settings.name.clone();
-        Self { source: view.source.clone(), upstream: upstream.id, group: upstream.group, name }
-    }
-
-    pub(super) fn group(&self) -> GroupId {
-        self.group
+        let (name, saved_at) = (upstream.settings.name.clone(), upstream.updated_at);
+        Self { source: view.source.clone(), upstream: upstream.id, group: upstream.group, name, saved_at }
     }
 }
 
-#[derive(Debug, Default, Clone, Copy)]
-enum CredentialState {
-    #[default]
-    Untried,
-    Accepted {
-        at: Timestamp,
-        concurrent: usize,
-    },
-    Refused {
-        status: StatusCode,
-        until: Timestamp,
-        pause: Duration,
-    },
+#[derive(Debug, Default)]
+struct CredentialState {
+    /// When the credentials were last accepted, and for which group.
+    accepted: Option<(Timestamp, GroupId)>,
+    /// Allowed concurrent requests. Zero until the credentials are accepted.
+    concurrent: usize,
+    /// The last refusal since then. It is valid for the pause.
+    refusal: Option<Timed<RefusedCredentials>>,
+    /// When an upstream with these credentials was last saved.
+    saved_at: Timestamp,
 }
 
 #[derive(Debug)]
@@ -96,11 +93,14 @@ struct SignInAttempts {
     state: Mutex<CredentialState>,
     /// Limits the requests with the credentials. The clients take turns.
     requests: ConcurrencyLimits<Requester>,
+    /// When the last successful check of the password began. Locked during a check.
+    checked_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Default for SignInAttempts {
     fn default() -> Self {
-        Self { state: Mutex::default(), requests: ConcurrencyLimits::new(1, CONCURRENT_MAX) }
+        let requests = ConcurrencyLimits::new(1, CONCURRENT_MAX);
+        Self { state: Mutex::default(), requests, checked_at: None.into() }
     }
 }
 
@@ -110,15 +110,9 @@ impl SignInAttempts {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Allows fewer concurrent requests if the last accepted one was some time ago.
-    fn slow_down_after_quiet(&self, now: Timestamp) {
-        if let CredentialState::Accepted { at, concurrent } = &mut *self.state()
-            && *concurrent > CONCURRENT_AFTER_QUIET
-            && now.since(*at) > QUIET
-        {
-            *concurrent = CONCURRENT_AFTER_QUIET;
-            self.requests.resize(CONCURRENT_AFTER_QUIET);
-        }
+    fn allow(&self, state: &mut CredentialState, concurrent: usize) {
+        state.concurrent = concurrent;
+        self.requests.resize(concurrent.max(1));
     }
 }
 
@@ -145,10 +139,45 @@ impl CredentialGuard {
         deadline: &Deadline,
     ) -> Result<ConcurrencyPermit, UpstreamFault> {
         let attempts = self.attempts.get_or_default(&account.source);
-        attempts.slow_down_after_quiet(self.clock.now());
+        {
+            let mut state = attempts.state();
+            if state.saved_at < account.saved_at {
+                state.saved_at = account.saved_at;
+                self.end_pause(&mut state);
+                self.metrics.credentials_refused(account.upstream, false);
+            }
+            let is_quiet = state.accepted.is_some_and(|(at, _)| self.clock.now().since(at) > QUIET);
+            if is_quiet && state.concurrent > CONCURRENT_AFTER_QUIET {
+                attempts.allow(&mut state, CONCURRENT_AFTER_QUIET);
+            }
+        }
         let permit = deadline.queue(async |requester| attempts.requests.take(&requester.key()).await).await?;
-        self.check(&attempts)?;
-        Ok(permit)
+        let (state, now) = (attempts.state(), self.clock.now());
+        let Some(refusal) = state.refusal.as_ref().filter(|refusal| refusal.is_valid(now)) else { return Ok(permit) };
+        Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(refusal.until().since(now)))
+    }
+
+    /// Finds out whether the password is the cause of a status for one repository. `sign_in` signs in without a
+    /// repository. Concurrent requests share one check, so that a wrong password is sent only once more.
+    pub(super) async fn check_password(
+        &self,
+        account: &Account,
+        status: StatusCode,
+        sign_in: impl Future<Output = Result<(), UpstreamFault>>,
+    ) -> Result<(), UpstreamFault> {
+        let (attempts, answered_at) = (self.attempts.get_or_default(&account.source), Instant::now());
+        let mut checked_at = attempts.checked_at.lock().await;
+        let (refusal, began) = (attempts.state().refusal.clone(), Instant::now());
+        let result = match refusal {
+            // After a pause, a check of each 401 would double the failed sign-ins.
+            Some(refusal) if refusal.is_valid(self.clock.now()) || status == StatusCode::UNAUTHORIZED => {
+                Err(UpstreamFault::CredentialsRefused(refusal.answer.status))
+            }
+            _ if *checked_at > Some(answered_at) => Ok(()),
+            _ => sign_in.await.inspect(|()| *checked_at = Some(began)),
+        };
+        self.record(account, &result);
+        result
     }
 
     /// Whether requests with the credentials wait for their turn.
@@ -165,58 +194,63 @@ impl CredentialGuard {
         }
     }
 
-    fn check(&self, attempts: &SignInAttempts) -> Result<(), UpstreamFault> {
-        let now = self.clock.now();
-        match *attempts.state() {
-            CredentialState::Refused { status, until, .. } if now < until => {
-                let fault = Box::new(UpstreamFault::CredentialsRefused(status));
-                Err(UpstreamFault::Paused { fault, retry_in: until.since(now) })
-            }
-            _ => Ok(()),
+    /// The recent sign-ins of this gateway, for the others.
+    pub(super) fn report(&self, now: Timestamp) -> impl Iterator<Item = SourceStatus> {
+        self.attempts.iter().filter_map(move |entry| {
+            let (at, group) = entry.1.state().accepted?;
+            let status = SourceStatus { signed_in: Some(now.since(at)), ..SourceStatus::new(group, entry.0.clone()) };
+            status.is_news().then_some(status)
+        })
+    }
+
+    /// Ends a pause that began before the sign-in that a gateway reports.
+    pub(super) fn apply(&self, status: &SourceStatus, requested_at: Timestamp) {
+        let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
+        let mut state = attempts.state();
+        if state.refusal.as_ref().is_some_and(|refusal| refusal.at < requested_at.before(age)) {
+            self.end_pause(&mut state);
+        }
+    }
+
+    fn end_pause(&self, state: &mut CredentialState) {
+        if let Some(Timed { answer: RefusedCredentials { upstream, name, .. }, .. }) = state.refusal.take() {
+            self.metrics.credentials_refused(upstream, false);
+            info!(%upstream, %name, "the stored credentials of the upstream are used again");
         }
     }
 
     pub(super) fn record_accepted(&self, account: &Account) {
-        let (attempts, now) = (self.attempts.get_or_default(&account.source), self.clock.now());
-        let before = {
-            let mut state = attempts.state();
-            let concurrent = match *state {
-                CredentialState::Accepted { concurrent, .. } => (concurrent + 1).min(CONCURRENT_MAX),
-                _ => CONCURRENT_AFTER_QUIET,
-            };
-            attempts.requests.resize(concurrent);
-            std::mem::replace(&mut *state, CredentialState::Accepted { at: now, concurrent })
-        };
-        if !matches!(before, CredentialState::Accepted { .. }) {
-            self.metrics.credentials_refused(account.upstream, false);
-        }
-        if matches!(before, CredentialState::Refused { .. }) {
-            info!(upstream = %account.upstream, name = %account.name, "the upstream accepts its stored credentials again");
-        }
+        let attempts = self.attempts.get_or_default(&account.source);
+        let mut state = attempts.state();
+        let concurrent = (state.concurrent + 1).clamp(CONCURRENT_AFTER_QUIET, CONCURRENT_MAX);
+        attempts.allow(&mut state, concurrent);
+        state.accepted = Some((self.clock.now(), account.group));
+        self.end_pause(&mut state);
     }
 
     fn record_refused(&self, account: &Account, status: StatusCode) {
         let (attempts, now) = (self.attempts.get_or_default(&account.source), self.clock.now());
-        let pause = {
-            let mut state = attempts.state();
-            let pause = match *state {
-                // This sign-in was in progress when another one was refused.
-                CredentialState::Refused { until, .. } if now < until => return,
-                CredentialState::Refused { pause, .. } => (pause * 2).min(LONGEST_PAUSE),
-                CredentialState::Untried | CredentialState::Accepted { .. } => FIRST_PAUSE,
-            };
-            *state = CredentialState::Refused { status, until: now.after(pause), pause };
-            attempts.requests.resize(1);
-            pause
+        let mut state = attempts.state();
+        let pause = match &state.refusal {
+            // This sign-in was in progress when another one was refused.
+            Some(refusal) if refusal.is_valid(now) => return,
+            Some(refusal) => (refusal.validity * 2).min(LONGEST_PAUSE),
+            None => FIRST_PAUSE,
         };
+        let Account { upstream, group, name, .. } = account.clone();
+        let refused = RefusedCredentials { upstream, group, name, status };
+        // Several upstreams may have these credentials. The gauge names the last one, which `end_pause` resets.
+        if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, validity: pause }) {
+            self.metrics.credentials_refused(earlier.answer.upstream, false);
+        }
+        attempts.allow(&mut state, 0);
         warn!(
             upstream = %account.upstream, name = %account.name, %status, next_sign_in = ?pause,
             "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"
         );
         self.metrics.credentials_refused(account.upstream, true);
-        let Account { upstream, group, name, .. } = account.clone();
         // The receiver is dropped during shutdown.
-        let _ = self.refusals.send(RefusedCredentials { upstream, group, name, status });
+        let _ = self.refusals.send(refused);
     }
 }
 

@@ -128,6 +128,17 @@ fn after_pause(fault: &UpstreamFault) -> String {
 }
 
 impl UpstreamFault {
+    pub(super) fn of_status(status: StatusCode, retry_after: Option<Duration>) -> Self {
+        match status {
+            StatusCode::TOO_MANY_REQUESTS => Self::RateLimited { retry_after },
+            _ => Self::Status { status, retry_after },
+        }
+    }
+
+    pub(super) fn paused(self, retry_in: Duration) -> Self {
+        Self::Paused { fault: Box::new(self), retry_in }
+    }
+
     /// The error code that callers base decisions on.
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -156,10 +167,11 @@ impl UpstreamFault {
     }
 
     /// Whether other requests for the same content would get the same answer. A loop depends on the way that a request came,
-    /// which its client can invent. A pause has an end of its own, which the circuit breaker knows.
+    /// which its client can invent. A pause, and a fault that begins one, have an end of their own.
     pub fn applies_to_others(&self) -> bool {
         let is_loop = matches!(self, Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED);
-        !self.is_own() && !is_loop && !matches!(self, Self::Paused { .. })
+        let is_pause = matches!(self, Self::Paused { .. } | Self::RateLimited { .. } | Self::CredentialsRefused(_));
+        !self.is_own() && !is_loop && !is_pause
     }
 
     /// When the upstream may be asked again.
@@ -249,6 +261,15 @@ pub enum UpstreamAnswer<T> {
     Here(T),
     /// The upstream does not have the content, or not for this gateway.
     NotHere(UpstreamMiss),
+}
+
+impl<T> UpstreamAnswer<T> {
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> UpstreamAnswer<U> {
+        match self {
+            Self::Here(content) => UpstreamAnswer::Here(convert(content)),
+            Self::NotHere(miss) => UpstreamAnswer::NotHere(miss),
+        }
+    }
 }
 
 pub(crate) fn transport_fault(error: ExchangeError) -> UpstreamFault {

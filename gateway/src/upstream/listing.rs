@@ -6,19 +6,21 @@ use std::fmt;
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, StatusCode};
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::media::OCI_INDEX;
-use serde::de::{SeqAccess, Visitor};
+use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::body::read_body;
-use super::client::{UpstreamClient, UpstreamRequest};
-use super::error::{UpstreamAnswer, UpstreamFault};
-use super::headers::plain_headers;
+use super::classify::web_page;
+use super::client::UpstreamClient;
+use super::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use super::http_exchange::HttpResponse;
 use super::link;
+use super::request::UpstreamRequest;
+use super::sign_in::ping;
 use crate::buffers::Buffer;
 use crate::meta::snapshot::UpstreamView;
 use crate::upstream::deadline::Deadline;
@@ -43,6 +45,7 @@ pub enum ReferrersAnswer {
 
 #[derive(Deserialize)]
 struct TagPage {
+    name: Option<IgnoredAny>,
     // Some registries send `null` for a repository without tags.
     #[serde(default)]
     tags: Option<PageTags>,
@@ -89,7 +92,8 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Parses one page. `earlier_tags` is the number of tags on earlier pages.
 fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>, UpstreamFault> {
-    let page: TagPage = serde_json::from_slice(body).map_err(|_| {
+    let page = serde_json::from_slice::<TagPage>(body).ok();
+    let page = page.filter(|page| page.name.is_some() || page.tags.is_some()).ok_or_else(|| {
         UpstreamFault::BadAnswer("the list of tags is not valid JSON of the distribution API".to_owned())
     })?;
     let page = page.tags.unwrap_or_default();
@@ -126,9 +130,11 @@ pub async fn tags(
     let (mut tags, mut total_bytes, mut visited) = (Vec::new(), 0, VisitedPages::default());
     let mut query = visited.follow(format!("n={}", TAGS_PAGE))?;
     loop {
-        let request = list(repository, "tags_list", "tags/list".to_owned(), Some(&query), deadline);
-        let response = match client.request(view, request).await? {
+        let mut request = UpstreamRequest::get("tags_list", repository, "tags/list".to_owned(), deadline);
+        request.query = Some(query);
+        let response = match request.send(client, view).await? {
             UpstreamAnswer::Here(response) => response,
+            UpstreamAnswer::NotHere(_) if total_bytes > 0 => return Err(bad_link("its page is missing")),
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };
         let next = link::next(&response.headers).map_err(bad_link)?;
@@ -152,21 +158,21 @@ pub async fn referrers(
     let (mut pages, mut total_bytes, mut visited) = (Vec::new(), 0, VisitedPages::default());
     let mut query: Option<String> = None;
     loop {
-        let path = format!("referrers/{subject}");
-        let mut request = list(repository, "referrers", path, query.as_deref(), deadline);
+        let mut request = UpstreamRequest::get("referrers", repository, format!("referrers/{subject}"), deadline);
+        request.query = query;
         request.headers.insert(ACCEPT, HeaderValue::from_static(OCI_INDEX));
-        let response = match client.request(view, request).await {
-            Ok(UpstreamAnswer::Here(response)) => response,
+        let response = match request.send(client, view).await {
+            Ok(UpstreamAnswer::Here(response)) if !pages.is_empty() || is_index(&response) => response,
+            Ok(_) if !pages.is_empty() => return Err(bad_link("its page is missing")),
+            Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) => break,
             Ok(UpstreamAnswer::NotHere(not_here)) => return Ok(UpstreamAnswer::NotHere(not_here)),
-            Err(UpstreamFault::Status { status, .. }) if pages.is_empty() && is_unsupported(status) => {
-                return Ok(UpstreamAnswer::Here(ReferrersAnswer::Unsupported));
+            Err(fault) if !pages.is_empty() || !is_unsupported(&fault) => return Err(fault),
+            // Either the path is unknown, or a proxy answers everything.
+            _ => {
+                deadline.limit(ping(client, view, None, deadline)).await??;
+                break;
             }
-            Err(fault) => return Err(fault),
         };
-        // Some proxies answer an unknown path with a web page and status 200.
-        if pages.is_empty() && !is_index(&response) {
-            return Ok(UpstreamAnswer::Here(ReferrersAnswer::Unsupported));
-        }
         let next = link::next(&response.headers).map_err(bad_link)?;
         pages.push(page(response, client.buffer(view), &mut total_bytes, deadline).await?);
         match next {
@@ -174,26 +180,7 @@ pub async fn referrers(
             Some(next) => query = Some(visited.follow(next)?),
         }
     }
-}
-
-fn list<'a>(
-    repository: &'a RepositoryName,
-    kind: &'static str,
-    path: String,
-    query: Option<&str>,
-    deadline: &'a Deadline,
-) -> UpstreamRequest<'a> {
-    UpstreamRequest {
-        kind,
-        method: Method::GET,
-        repository,
-        path,
-        query: query.map(str::to_owned),
-        is_blob: false,
-        headers: plain_headers(),
-        deadline,
-        stop_at_redirect: false,
-    }
+    Ok(UpstreamAnswer::Here(ReferrersAnswer::Unsupported))
 }
 
 /// Reads one page, within the remaining size limit of the list.
@@ -213,15 +200,14 @@ async fn page(
     Ok(body)
 }
 
-/// Registries without the API answer with any of these statuses (404 is handled before).
-fn is_unsupported(status: StatusCode) -> bool {
-    matches!(
-        status,
-        StatusCode::BAD_REQUEST
-            | StatusCode::METHOD_NOT_ALLOWED
-            | StatusCode::NOT_ACCEPTABLE
-            | StatusCode::NOT_IMPLEMENTED
-    )
+/// Registries without the API answer with a web page, or with any of these statuses.
+fn is_unsupported(fault: &UpstreamFault) -> bool {
+    match fault {
+        UpstreamFault::Status { status, .. } | UpstreamFault::RedirectTarget(status) => {
+            matches!(status.as_u16(), 400 | 404 | 405 | 406 | 501)
+        }
+        _ => *fault == web_page(),
+    }
 }
 
 fn is_index(response: &HttpResponse) -> bool {

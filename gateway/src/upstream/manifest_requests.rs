@@ -10,9 +10,10 @@ use roadstead_proto::domain::media::{MANIFEST_ACCEPT, MediaType};
 
 use super::body::read_body;
 use super::classify::is_head_inconclusive;
-use super::client::{UpstreamClient, UpstreamRequest};
+use super::client::UpstreamClient;
 use super::error::{UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
-use super::headers::{header, plain_headers};
+use super::headers::header;
+use super::request::UpstreamRequest;
 use crate::content_headers::DOCKER_CONTENT_DIGEST;
 use crate::manifest;
 use crate::meta::snapshot::UpstreamView;
@@ -51,18 +52,9 @@ pub async fn get(
     reference: &Reference,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
-    let request = UpstreamRequest {
-        kind: "manifest_get",
-        method: Method::GET,
-        repository,
-        path: format!("manifests/{reference}"),
-        query: None,
-        is_blob: false,
-        headers: manifest_headers(),
-        deadline,
-        stop_at_redirect: false,
-    };
-    let response = match client.request(view, request).await? {
+    let mut request = UpstreamRequest::get("manifest_get", repository, format!("manifests/{reference}"), deadline);
+    request.headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
+    let response = match request.send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
     };
@@ -117,18 +109,10 @@ pub async fn head(
     reference: &Reference,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<ManifestHead>, UpstreamFault> {
-    let request = UpstreamRequest {
-        kind: "manifest_head",
-        method: Method::HEAD,
-        repository,
-        path: format!("manifests/{reference}"),
-        query: None,
-        is_blob: false,
-        headers: manifest_headers(),
-        deadline,
-        stop_at_redirect: false,
-    };
-    match client.request(view, request).await {
+    let mut request = UpstreamRequest::get("manifest_head", repository, format!("manifests/{reference}"), deadline);
+    request.method = Method::HEAD;
+    request.headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
+    match request.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => {
             let digest = header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());
             Ok(UpstreamAnswer::Here(ManifestHead { digest, etag: etag(&response.headers) }))
@@ -139,12 +123,6 @@ pub async fn head(
         }
         Err(fault) => Err(fault),
     }
-}
-
-fn manifest_headers() -> HeaderMap {
-    let mut headers = plain_headers();
-    headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
-    headers
 }
 
 fn etag(headers: &HeaderMap) -> Option<String> {

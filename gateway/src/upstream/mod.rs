@@ -12,9 +12,10 @@
 //! | [`token`] | bearer tokens of registries: how long they are cached, and which token realms may get the password |
 //! | [`deadline`] | the remaining time of a request, without its waits in this gateway; the half of it that one of several upstreams gets |
 //! | [`forbidden_address`] | the error text for an address that is closed to upstreams |
-//! | [`client`] | one request: when and how often the gateway signs in; limits on concurrent requests by group |
-//! | `sign_in` | which challenge the gateway answers, how long a challenge is kept, and whether a 403 refuses the password |
-//! | `headers` | headers that several kinds of requests and responses share |
+//! | [`client`] | what all requests share; limits on concurrent requests by group |
+//! | `request` | one request for content, with its redirects and repetitions |
+//! | `sign_in` | when the gateway signs in, how long a challenge is kept, and which responses are checked at `/v2/` |
+//! | `headers` | headers that several kinds of responses share |
 //! | `redirect` | which redirects are followed: never from https to http |
 //! | `classify` | what a status means: content, "not here", a refusal, a rate limit or a fault; parses `Retry-After` |
 //! | [`rate_limit`] | how much longer tags stay valid when the rate budget of an upstream is low (pure) |
@@ -56,6 +57,7 @@ pub mod network;
 pub mod proxy;
 pub mod rate_limit;
 mod redirect;
+mod request;
 mod sign_in;
 pub mod token;
 pub mod transport;

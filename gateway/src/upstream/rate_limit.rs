@@ -20,6 +20,8 @@ use roadstead_proto::domain::fleet::RateReading;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::time::Timestamp;
 
+use crate::remembered::Timed;
+
 /// Validity stretches when less than this part of the budget is left. Of Docker Hub's 100 requests in six hours, that
 /// leaves 25 for the cold pulls of a fleet.
 const BUDGET_LOW_PERCENT: u64 = 25;
@@ -32,18 +34,17 @@ const BUDGET_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The rate budget that a response reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RateLimitStatus {
+pub struct RateBudget {
     /// Requests per window, if the response has it.
     pub limit: Option<u64>,
     /// Requests left.
     pub remaining: u64,
-    /// The window in which requests are counted.
-    pub window: Duration,
     /// The identity that the upstream counts by: an account or an address.
     pub identity: Option<String>,
-    /// Time of the response.
-    pub at: Timestamp,
 }
+
+/// A budget is valid for the window in which requests are counted.
+pub type RateLimitStatus = Timed<RateBudget>;
 
 impl RateLimitStatus {
     /// Reads the headers. `None` if they report no budget.
@@ -53,68 +54,56 @@ impl RateLimitStatus {
         let limit = text("ratelimit-limit").and_then(parse_quota);
         let window = window.or(limit.and_then(|(_, window)| window)).unwrap_or(BUDGET_WINDOW_DEFAULT);
         let identity = text("docker-ratelimit-source").filter(|identity| identity.len() <= limits::NAME_MAX);
-        Some(Self {
-            limit: limit.map(|(limit, _)| limit),
-            remaining,
-            window: window.min(BUDGET_WINDOW_MAX),
-            identity: identity.map(str::to_owned),
-            at: now,
-        })
+        let answer =
+            RateBudget { limit: limit.map(|(limit, _)| limit), remaining, identity: identity.map(str::to_owned) };
+        Some(Self { answer, at: now, validity: window.min(BUDGET_WINDOW_MAX) })
     }
 
     /// Converts a reading of another gateway, whose age is relative to `now`. `None` if its window has ended.
     pub fn from_reading(reading: &RateReading, identity: Option<String>, now: Timestamp) -> Option<Self> {
-        let age = u64::try_from(reading.age.as_millis()).unwrap_or(u64::MAX);
-        let window = reading.window.min(BUDGET_WINDOW_MAX);
-        let at = Timestamp(now.0.saturating_sub(age));
-        (reading.age < window).then_some(Self {
-            limit: reading.limit,
-            remaining: reading.remaining,
-            window,
-            identity,
-            at,
-        })
+        let answer = RateBudget { limit: reading.limit, remaining: reading.remaining, identity };
+        let validity = reading.window.min(BUDGET_WINDOW_MAX);
+        (reading.age < validity).then_some(Self { answer, at: now.before(reading.age), validity })
     }
 
     /// Converts the reading for other gateways. `None` if its window has ended.
     pub fn to_reading(&self, now: Timestamp) -> Option<RateReading> {
-        let age = now.since(self.at);
-        let reading = RateReading { limit: self.limit, remaining: self.remaining, window: self.window, age };
-        (age < self.window).then_some(reading)
+        let RateBudget { limit, remaining, .. } = self.answer;
+        self.is_valid(now).then(|| RateReading { limit, remaining, window: self.validity, age: now.since(self.at) })
     }
 
     /// Whether this reading replaces `other`, because it is newer. Of two readings with the same time, every gateway
     /// takes the one with less left. If the budget is used up, its first reading counts: with each later one, the end of its
     /// window would move, and no tag would be checked any more.
     pub fn supersedes(&self, other: &Self) -> bool {
-        if self.remaining == 0 && other.remaining == 0 && self.at < other.at.after(other.window * 2) {
+        if self.answer.remaining == 0 && other.answer.remaining == 0 && self.at < other.at.after(other.validity * 2) {
             return false;
         }
-        let rank = |reading: &Self| (reading.at, Reverse(reading.remaining), reading.limit, reading.window);
+        let rank =
+            |reading: &Self| (reading.at, Reverse(reading.answer.remaining), reading.answer.limit, reading.validity);
         rank(self) > rank(other)
     }
 
     /// Whether the rest of the budget is for clients.
     pub fn is_low(&self, now: Timestamp) -> bool {
-        let limit = self.limit.unwrap_or(0);
-        now < self.at.after(self.window)
-            && (self.remaining == 0
-                || u128::from(self.remaining) * 100 < u128::from(limit) * u128::from(BUDGET_LOW_PERCENT))
+        let limit = self.answer.limit.unwrap_or(0);
+        self.is_valid(now)
+            && (self.answer.remaining == 0
+                || u128::from(self.answer.remaining) * 100 < u128::from(limit) * u128::from(BUDGET_LOW_PERCENT))
     }
 
     /// How long a tag that was confirmed at `checked_at` counts as fresh, if its upstream's own validity is `validity`.
     /// The result is never shorter than `validity`. A reading from a window that has ended has no effect.
     pub fn stretched(&self, validity: Duration, checked_at: Timestamp, now: Timestamp) -> Duration {
-        let ends = self.at.after(self.window);
-        if now >= ends {
+        if !self.is_valid(now) {
             return validity;
         }
-        if self.remaining == 0 {
-            return validity.max(ends.since(checked_at));
+        if self.answer.remaining == 0 {
+            return validity.max(self.until().since(checked_at));
         }
-        let Some(limit) = self.limit.filter(|limit| *limit > 0) else { return validity };
+        let Some(limit) = self.answer.limit.filter(|limit| *limit > 0) else { return validity };
         let low = u128::from(limit) * u128::from(BUDGET_LOW_PERCENT);
-        let shortfall = low.saturating_sub(u128::from(self.remaining) * 100);
+        let shortfall = low.saturating_sub(u128::from(self.answer.remaining) * 100);
         let extension = validity.as_millis() * u128::from(BUDGET_STRETCH_MAX - 1) * shortfall / low;
         validity.saturating_add(Duration::from_millis(u64::try_from(extension).unwrap_or(u64::MAX)))
     }
@@ -150,8 +139,8 @@ mod tests {
             ("docker-ratelimit-source", "203.0.113.7"),
         ]);
         let reading = RateLimitStatus::from_headers(&hub, NOW).unwrap();
-        assert_eq!((reading.limit, reading.remaining, reading.window), (Some(100), 20, 6 * HOUR));
-        assert_eq!((reading.identity.as_deref(), reading.at), (Some("203.0.113.7"), NOW));
+        assert_eq!((reading.answer.limit, reading.answer.remaining, reading.validity), (Some(100), 20, 6 * HOUR));
+        assert_eq!((reading.answer.identity.as_deref(), reading.at), (Some("203.0.113.7"), NOW));
     }
 
     #[test]
@@ -174,13 +163,13 @@ mod tests {
             ),
         ] {
             let read = RateLimitStatus::from_headers(&headers(pairs), NOW)
-                .map(|read| (read.limit, read.remaining, read.window));
+                .map(|read| (read.answer.limit, read.answer.remaining, read.validity));
             assert_eq!(read, expected, "{pairs:?}");
         }
     }
 
     fn reading(limit: Option<u64>, remaining: u64) -> RateLimitStatus {
-        RateLimitStatus { limit, remaining, window: 6 * HOUR, identity: None, at: NOW }
+        RateLimitStatus { answer: RateBudget { limit, remaining, identity: None }, validity: 6 * HOUR, at: NOW }
     }
 
     #[test]

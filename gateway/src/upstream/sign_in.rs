@@ -1,218 +1,171 @@
-//! Signs in to an upstream: answers the challenge of a response, or the last one of the repository.
+//! Signs in to an upstream, and checks at its `/v2/` what the response of a repository leaves open.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::epoch::Epoch;
+use http::{HeaderMap, Method, StatusCode};
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::registry::UpstreamId;
-use url::Url;
 
-use super::challenge::{self, Challenge};
-use super::classify::retry_after;
-use super::client::{UpstreamRequest, is_basic};
-use super::error::{UpstreamAnswer, UpstreamFault};
-use super::http_exchange::{HttpExchange, HttpRequest, HttpResponse};
+use super::challenge::{Challenge, SentChallenge};
+use super::classify::{StatusResponse, is_refusal};
+use super::client::{ChallengeKey, Hop, UpstreamClient};
+use super::credential_guard::Account;
+use super::deadline::Deadline;
+use super::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use super::forbidden_address::ReferredBy;
 use super::redirect::{is_redirect, led_by_redirect, redirect_target};
-use super::token::{Bearer, UpstreamTokens, basic};
-use crate::cache::Cache;
-use crate::concurrency::SourceLimits;
+use super::token::Authorization;
 use crate::meta::snapshot::{UpstreamCredentials, UpstreamView};
-use crate::remembered::Remembered;
-use crate::upstream::deadline::Deadline;
-use crate::upstream::error::transport_fault;
-use crate::upstream::forbidden_address::ReferredBy;
 
-/// A challenge, and the server that sent it.
-pub(super) type SentChallenge = (Challenge, ReferredBy);
+/// How long the challenge of a repository is remembered, unless a sign-in by it fails. Longer than tags are valid.
+const CHALLENGE_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How long the challenge of an upstream's `/v2/` is remembered.
-const API_CHALLENGE_VALIDITY: Duration = Duration::from_secs(5 * 60);
-
-/// Signs in to upstreams as their challenges demand.
-pub(super) struct SignIn {
-    /// Limits requests that wait for response headers.
-    requests: Arc<SourceLimits>,
-    exchange: Arc<dyn HttpExchange>,
-    clock: Arc<dyn Clock>,
-    pub(super) tokens: UpstreamTokens,
-    /// The last challenge of each repository, so that requests can authenticate without a 401 first.
-    challenges: Cache<(UpstreamId, Epoch, RepositoryName), SentChallenge>,
-    /// The challenge of an upstream's `/v2/`, if it has one.
-    api_challenges: Remembered<(UpstreamId, Epoch), Option<SentChallenge>>,
+/// The sign-in of one request.
+pub(super) struct SignIn<'a> {
+    pub(super) client: &'a UpstreamClient,
+    pub(super) view: &'a UpstreamView,
+    /// The name at the upstream, with its prefix.
+    pub(super) repository: &'a RepositoryName,
+    pub(super) deadline: &'a Deadline,
 }
 
-impl SignIn {
-    pub(super) fn new(
-        requests: Arc<SourceLimits>,
-        exchange: Arc<dyn HttpExchange>,
-        clock: Arc<dyn Clock>,
-        tokens: UpstreamTokens,
-    ) -> Self {
-        let challenges = Cache::new(limits::TOKENS_IN_MEMORY);
-        let api_challenges = Remembered::new(limits::SOURCES_IN_MEMORY, Arc::clone(&clock));
-        Self { requests, exchange, clock, tokens, challenges, api_challenges }
+impl SignIn<'_> {
+    fn key(&self) -> ChallengeKey {
+        (self.view.upstream.id, self.view.source.clone(), self.repository.clone())
     }
 
-    /// Authenticates by the last challenge of the repository.
-    pub(super) async fn by_last_challenge(
-        &self,
-        view: &UpstreamView,
-        repository: &RepositoryName,
-        scope: &str,
-        deadline: &Deadline,
-    ) -> Result<UpstreamAnswer<Option<HeaderValue>>, UpstreamFault> {
-        let key = (view.upstream.id, view.upstream.epoch, repository.clone());
-        match self.challenges.get(&key) {
-            None => Ok(UpstreamAnswer::Here(None)),
-            Some((challenge, referred_by)) => {
-                let answer = self.answer_challenge(view, true, &(challenge, referred_by), scope, deadline).await;
-                let is_unsent =
-                    |fault: &UpstreamFault| matches!(fault, UpstreamFault::Paused { .. } | UpstreamFault::QueueFull);
-                if answer.as_ref().is_err_and(|fault| !is_unsent(fault)) {
-                    // The token endpoint may have moved: the next request gets a new challenge from the registry.
-                    self.challenges.remove(&key);
-                }
-                answer
+    fn has_credentials(&self) -> bool {
+        matches!(self.view.sign_in, UpstreamCredentials::Password { .. })
+    }
+
+    /// Answers the last challenge of the repository, so that the request needs no 401 first.
+    pub(super) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
+        let Some(challenge) = self.client.challenges.get(&self.key()) else { return Ok(None) };
+        match self.by_challenge(&challenge, None).await {
+            Ok(UpstreamAnswer::Here(authorization)) => Ok(Some(authorization)),
+            // The token endpoint may have moved, or the whole registry is blocked. Its own response shows which.
+            Ok(UpstreamAnswer::NotHere(_))
+            | Err(UpstreamFault::Status { .. } | UpstreamFault::BadAnswer(_) | UpstreamFault::Connection(_)) => {
+                Ok(None)
             }
+            Err(fault) => Err(fault),
         }
     }
 
-    /// Answers the challenge of a 401. `None` if the gateway cannot answer it.
+    /// Answers a challenge, and remembers it as long as that works.
     pub(super) async fn by_challenge(
         &self,
-        view: &UpstreamView,
-        request: &UpstreamRequest<'_>,
-        url: &Url,
-        challenge: Option<SentChallenge>,
-        scope: &str,
-        refused: Option<&HeaderValue>,
-    ) -> Result<UpstreamAnswer<Option<HeaderValue>>, UpstreamFault> {
-        let Some(challenge) = challenge else { return Ok(UpstreamAnswer::Here(None)) };
-        let is_own = view.upstream.settings.url.is_origin_of(url);
-        if let (Challenge::Bearer { realm, service, .. }, Some(refused)) = (&challenge.0, refused) {
-            self.tokens.forget(view, Bearer { realm, service: service.as_deref(), scope }, refused).await;
+        challenge: &SentChallenge,
+        refused: Option<&Authorization>,
+    ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
+        let (challenges, key) = (&self.client.challenges, self.key());
+        let scope = format!("repository:{}:pull", self.repository);
+        let answer = self.client.tokens.answer(self.view, challenge, &scope, refused, self.deadline).await;
+        match &answer {
+            _ if !challenge.is_own => {}
+            Ok(UpstreamAnswer::Here(_)) if challenges.get(&key).as_ref() == Some(challenge) => {}
+            Ok(UpstreamAnswer::Here(_)) => challenges.insert(key, challenge.clone(), CHALLENGE_VALIDITY),
+            Err(UpstreamFault::Paused { .. } | UpstreamFault::QueueFull) => {}
+            _ => challenges.remove(&key),
         }
-        let answer = self.answer_challenge(view, is_own, &challenge, scope, request.deadline).await?;
-        if is_own && matches!(answer, UpstreamAnswer::Here(Some(_))) {
-            let key = (view.upstream.id, view.upstream.epoch, request.repository.clone());
-            self.challenges.insert(key, challenge);
-        }
-        Ok(answer)
+        answer
     }
 
-    /// Checks that the registry itself answers, and accepts a password: an earlier response may be that of a proxy or a
-    /// firewall, or about the account, and then says nothing about the content.
-    pub(super) async fn check_answers(
+    /// The challenge to answer before the request is repeated. `None` if the response is final.
+    pub(super) async fn next_challenge(
         &self,
-        view: &UpstreamView,
-        authorization: Option<&HeaderValue>,
-        deadline: &Deadline,
-    ) -> Result<(), UpstreamFault> {
-        let (_, response) = self.ping(view, authorization.cloned(), deadline).await?;
-        let is_refusal = matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-        if is_refusal && authorization.is_some_and(is_basic) {
-            return Err(UpstreamFault::CredentialsRefused(response.status));
-        }
-        // A token for a repository need not be valid for `/v2/`.
-        if is_challenge(&response) { Ok(()) } else { self.check_status(&response) }
-    }
-
-    async fn answer_challenge(
-        &self,
-        view: &UpstreamView,
+        response: &StatusResponse,
+        server: ReferredBy,
         is_own: bool,
-        (challenge, referred_by): &SentChallenge,
-        scope: &str,
-        deadline: &Deadline,
-    ) -> Result<UpstreamAnswer<Option<HeaderValue>>, UpstreamFault> {
-        match challenge {
-            Challenge::Bearer { realm, service, .. } => {
-                let (realm, service) = ((realm.as_str(), *referred_by), service.as_deref());
-                let answer = self.tokens.authorization(view, is_own, realm, service, scope, deadline).await?;
-                Ok(match answer {
-                    UpstreamAnswer::Here(header) => UpstreamAnswer::Here(Some(header)),
-                    UpstreamAnswer::NotHere(not_here) => UpstreamAnswer::NotHere(not_here),
-                })
-            }
-            Challenge::Basic => match &view.sign_in {
-                UpstreamCredentials::Password { username, password } if is_own => {
-                    Ok(UpstreamAnswer::Here(Some(basic(username, password)?)))
-                }
-                _ => Ok(UpstreamAnswer::Here(None)),
-            },
-        }
-    }
-
-    /// The challenge of `/v2/`, where the distribution API tells clients how to sign in. Registries that hide private
-    /// repositories from anonymous clients send a challenge only there.
-    pub(super) async fn api_challenge(
-        &self,
-        view: &UpstreamView,
-        deadline: &Deadline,
+        sent: Option<&Authorization>,
+        sign_ins: usize,
     ) -> Result<Option<SentChallenge>, UpstreamFault> {
-        let key = (view.upstream.id, view.upstream.epoch);
-        if let Some(challenge) = self.api_challenges.get(&key) {
-            return Ok(challenge);
-        }
-        let (url, response) = self.ping(view, None, deadline).await?;
-        // Only a registry's answer may be remembered.
-        if !is_challenge(&response) {
-            self.check_status(&response)?;
-        }
-        let is_own = view.upstream.settings.url.is_origin_of(&url);
-        let challenge = challenge::choose(&response.headers)
-            .filter(|_| is_own && response.status == StatusCode::UNAUTHORIZED)
-            .map(|challenge| (challenge, ReferredBy(response.remote)));
-        self.api_challenges.insert(key, challenge.clone(), API_CHALLENGE_VALIDITY);
-        Ok(challenge)
+        let is_outdated = sent.is_some_and(|token| self.is_outdated(token, response.status));
+        Ok(match response.challenge.clone().filter(|_| response.status == StatusCode::UNAUTHORIZED) {
+            _ if sign_ins > 1 => None,
+            Some(Challenge::Basic) if sent.is_some_and(Authorization::is_password) => None,
+            // A fresh token that is invalid was revoked in the meantime.
+            Some(challenge) if sign_ins == 0 || is_outdated || challenge.is_invalid_token() => {
+                Some(SentChallenge { challenge, server, is_own, is_hidden: false })
+            }
+            // Registries that hide private repositories from anonymous clients send a challenge only at `/v2/`.
+            None if sent.is_none() && is_own && self.has_credentials() && is_refusal(response.status) => {
+                ping(self.client, self.view, None, self.deadline).await?.filter(|challenge| challenge.is_own)
+            }
+            _ => sent.filter(|_| is_outdated).map(|token| token.answers.clone()),
+        })
     }
 
-    /// Requests `/v2/` and returns the response with its final URL. `authorization` is sent to the upstream's own
-    /// origin only.
-    pub(super) async fn ping(
+    /// Whether a new token may get another status. A token has the access of the time when it was issued.
+    fn is_outdated(&self, token: &Authorization, status: StatusCode) -> bool {
+        token.cached_at.is_some_and(|at| match status {
+            // Most images that get a 404 do not exist, so not each of them costs a token.
+            StatusCode::NOT_FOUND => {
+                token.answers.is_hidden || self.client.clock.now().since(at) >= limits::NOT_HERE_TTL
+            }
+            _ => matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
+        })
+    }
+
+    /// Reads a final response. It is "not here" only if the registry itself answers, and accepts the password.
+    pub(super) async fn check_miss(
         &self,
-        view: &UpstreamView,
-        authorization: Option<HeaderValue>,
-        deadline: &Deadline,
-    ) -> Result<(Url, HttpResponse), UpstreamFault> {
-        let (mut url, mut referred_by) = (view.upstream.settings.url.api(""), None);
-        for _ in 0..=limits::UPSTREAM_REDIRECTS_MAX {
-            let mut headers = HeaderMap::new();
-            if let (Some(value), true) = (&authorization, view.upstream.settings.url.is_origin_of(&url)) {
-                headers.insert(AUTHORIZATION, value.clone());
+        response: &StatusResponse,
+        sent: Option<&Authorization>,
+    ) -> Result<UpstreamMiss, UpstreamFault> {
+        let miss = response.of_repository(self.has_credentials() && sent.is_some_and(|sent| sent.answers.is_own));
+        let is_unproven = miss.is_ok() && !response.is_from_registry();
+        let (guard, account, status) = (&self.client.guard, Account::of(self.view), response.status);
+        match sent.filter(|sent| sent.is_password()) {
+            Some(sent) if is_unproven || response.may_refuse_password() || (miss.is_ok() && sent.answers.is_hidden) => {
+                guard.check_password(&account, status, Box::pin(self.without_repository(sent, status))).await?;
             }
-            let _turn = deadline.turn(&self.requests, &view.source).await?;
-            let timeout = deadline.remaining();
-            let (method, group) = (Method::GET, Some(view.upstream.group));
-            let ca = view.upstream.settings.ca.clone();
-            let request =
-                HttpRequest { method, url: url.clone(), headers, timeout, bulk: false, referred_by, group, ca };
-            let response = self.exchange.send(request).await.map_err(transport_fault)?;
-            if !is_redirect(response.status) {
-                return Ok((url, response));
-            }
-            url = redirect_target(&url, &response.headers)?;
-            referred_by = led_by_redirect(ReferredBy(response.remote), view, &url);
+            Some(_) => guard.record(&account, &miss),
+            // A token for a repository need not be valid for `/v2/`, so a challenge is an answer too.
+            None if is_unproven => drop(ping(self.client, self.view, sent, self.deadline).await?),
+            None => {}
         }
-        Err(UpstreamFault::Redirect("too many redirects".to_owned()))
+        miss
     }
 
-    /// Fails unless the status is a success.
-    pub(super) fn check_status(&self, response: &HttpResponse) -> Result<(), UpstreamFault> {
-        let status = response.status;
-        if status.is_success() {
-            return Ok(());
+    /// Sends the password to `/v2/`, after the repository has answered it with `status`.
+    async fn without_repository(&self, password: &Authorization, status: StatusCode) -> Result<(), UpstreamFault> {
+        let Self { client, view, deadline, .. } = *self;
+        if ping(client, view, Some(password), deadline).await?.is_some() {
+            // The registry asks for tokens now.
+            client.challenges.remove(&self.key());
+            return Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None));
         }
-        Err(UpstreamFault::Status { status, retry_after: retry_after(&response.headers, self.clock.now()) })
+        // If `/v2/` is open to all, it accepts a wrong password too.
+        if status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none() {
+            return Err(UpstreamFault::CredentialsRefused(status));
+        }
+        Ok(())
     }
 }
 
-/// Whether a response asks for a sign-in, as a registry does.
-fn is_challenge(response: &HttpResponse) -> bool {
-    response.status == StatusCode::UNAUTHORIZED && challenge::choose(&response.headers).is_some()
+/// Requests `/v2/`, and returns its challenge if it has one. Fails unless a registry answers. `authorization` is sent
+/// only if it is for the upstream's own origin, and only there.
+pub(super) async fn ping(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    authorization: Option<&Authorization>,
+    deadline: &Deadline,
+) -> Result<Option<SentChallenge>, UpstreamFault> {
+    let (mut url, mut referred_by) = (view.upstream.settings.url.api(""), None);
+    for _ in 0..=limits::UPSTREAM_REDIRECTS_MAX {
+        let is_own = view.upstream.settings.url.is_origin_of(&url);
+        let sent = authorization.filter(|sent| is_own && sent.answers.is_own);
+        let hop = Hop { method: Method::GET, url: &url, headers: HeaderMap::new(), bulk: false, referred_by };
+        let response = client.send(view, hop, sent, deadline).await?;
+        let server = ReferredBy(response.remote);
+        if !is_redirect(response.status) {
+            let response = StatusResponse::read(response, client.buffer(view), deadline, client.clock.now()).await;
+            let challenge = response.of_root(sent.is_some_and(Authorization::is_password))?;
+            return Ok(challenge.map(|challenge| SentChallenge { challenge, server, is_own, is_hidden: true }));
+        }
+        url = redirect_target(&url, &response.headers)?;
+        referred_by = led_by_redirect(server, view, &url);
+    }
+    Err(UpstreamFault::Redirect("too many redirects".to_owned()))
 }

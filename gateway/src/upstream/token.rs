@@ -11,21 +11,23 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::{CredentialId, Origin};
 use serde::Deserialize;
 use url::{Host, Url};
 
-use super::classify::{denial, is_policy_denial, read_error_body, retry_after};
+use super::challenge::{Challenge, SentChallenge};
+use super::classify::StatusResponse;
 use super::credential_guard::{Account, CredentialGuard};
-use super::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss, transport_fault};
+use super::error::{UpstreamAnswer, UpstreamFault, transport_fault};
 use super::http_exchange::{HttpExchange, HttpRequest, HttpResponse};
 use super::redirect::{self, is_redirect, redirect_target};
 use crate::buffers::{Buffer, BufferBudget, BufferOwner};
-use crate::concurrency::{ConcurrencyPermit, SourceLimits, SourcePermit};
+use crate::concurrency::SourceLimits;
 use crate::meta::snapshot::{UpstreamCredentials, UpstreamView};
 use crate::remembered::Remembered;
 use crate::single_flight::SingleFlight;
-use crate::upstream::body::read_bounded;
+use crate::upstream::body::read_body;
 use crate::upstream::deadline::Deadline;
 use crate::upstream::forbidden_address::ReferredBy;
 
@@ -33,7 +35,7 @@ use crate::upstream::forbidden_address::ReferredBy;
 const TOKEN_DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Largest response of a token endpoint. Real ones have 1 to 8 KiB.
-const ANSWER_MAX_BYTES: usize = 256 * 1024;
+const ANSWER_MAX_BYTES: u64 = 256 * 1024;
 
 /// What a token is valid for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -47,10 +49,6 @@ pub(super) struct TokenKey {
     identity: CredentialId,
 }
 
-fn requester(view: &UpstreamView) -> (GroupId, Origin) {
-    (view.upstream.group, view.upstream.settings.url.origin())
-}
-
 /// Size in memory, in bytes.
 fn weight(key: &TokenKey, header: &HeaderValue) -> u32 {
     let service = key.service.as_ref().map_or(0, String::len);
@@ -58,7 +56,22 @@ fn weight(key: &TokenKey, header: &HeaderValue) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-type TokenFetchResult = Result<Result<HeaderValue, UpstreamMiss>, UpstreamFault>;
+/// The answer to a challenge.
+#[derive(Clone)]
+pub(super) struct Authorization {
+    pub(super) header: HeaderValue,
+    pub(super) answers: SentChallenge,
+    /// When the token was issued, if it is from the cache.
+    pub(super) cached_at: Option<Timestamp>,
+}
+
+impl Authorization {
+    pub(super) fn is_password(&self) -> bool {
+        self.answers.challenge == Challenge::Basic
+    }
+}
+
+type TokenFetchResult = Result<UpstreamAnswer<HeaderValue>, UpstreamFault>;
 
 /// Tokens by (realm, service, scope, identity). Concurrent requests share one fetch.
 pub(super) struct UpstreamTokens {
@@ -68,10 +81,10 @@ pub(super) struct UpstreamTokens {
     clock: Arc<dyn Clock>,
     cache: Remembered<TokenKey, HeaderValue>,
     flights: SingleFlight<TokenKey, TokenFetchResult>,
-    timeout: Duration,
+    /// Time limit of a token request.
+    pub(super) timeout: Duration,
     buffers: Arc<BufferBudget>,
-    /// Keeps refused credentials from being sent again at once. `None` for a connection test.
-    guard: Option<Arc<CredentialGuard>>,
+    guard: Arc<CredentialGuard>,
 }
 
 #[derive(Deserialize)]
@@ -98,7 +111,7 @@ fn parse_response(body: &[u8]) -> Result<(HeaderValue, Duration), UpstreamFault>
 }
 
 /// `Authorization: Basic` of a user name and password.
-pub(super) fn basic(username: &str, password: &Secret) -> Result<HeaderValue, UpstreamFault> {
+fn basic(username: &str, password: &Secret) -> Result<HeaderValue, UpstreamFault> {
     let pair = Secret::new(format!("{username}:{}", password.expose()));
     secret_header(&format!("Basic {}", STANDARD.encode(pair.expose())))
 }
@@ -133,294 +146,161 @@ impl UpstreamTokens {
         timeout: Duration,
         guard: Arc<CredentialGuard>,
         buffers: Arc<BufferBudget>,
-    ) -> Self {
+    ) -> Arc<Self> {
         let cache = Remembered::weighed(limits::TOKENS_MEMORY, Arc::clone(&clock), weight);
-        Self {
-            requests,
-            exchange,
-            clock,
-            cache,
-            flights: SingleFlight::default(),
-            timeout,
-            buffers,
-            guard: Some(guard),
-        }
+        Arc::new(Self { requests, exchange, clock, cache, flights: SingleFlight::default(), timeout, buffers, guard })
     }
 
-    /// The `Authorization` header for a Bearer challenge. `is_own` says whether the challenge came from the upstream's
-    /// own origin. Its credentials are used only then.
-    pub(super) async fn authorization(
-        &self,
+    /// Answers a challenge, with another token than the `refused` one. An empty `scope` is for a connection test, which
+    /// uses no cached token and ignores a pause.
+    pub(super) async fn answer(
+        self: &Arc<Self>,
         view: &UpstreamView,
-        is_own: bool,
-        (realm, referred_by): (&str, ReferredBy),
-        service: Option<&str>,
+        sent: &SentChallenge,
         scope: &str,
+        refused: Option<&Authorization>,
         deadline: &Deadline,
-    ) -> Result<UpstreamAnswer<HeaderValue>, UpstreamFault> {
-        let realm_url = redirect::as_written(realm)
-            .ok_or_else(|| UpstreamFault::BadAnswer("the token realm is not a URL".to_owned()))?;
-        if !matches!(realm_url.scheme(), "http" | "https") {
-            return Err(UpstreamFault::BadAnswer("the token realm is not an http or https URL".to_owned()));
-        }
-        let registry = view.upstream.settings.url.api("");
+    ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
+        let fresh = |header| Authorization { header, answers: sent.clone(), cached_at: None };
         let credentials = match &view.sign_in {
-            UpstreamCredentials::Password { username, password } if is_own => {
-                if !may_see_credentials(&registry, &realm_url) {
-                    return Err(UpstreamFault::ForeignRealm(realm_url.host_str().unwrap_or_default().to_owned()));
-                }
-                Some(basic(username, password)?)
-            }
+            UpstreamCredentials::Password { username, password } if sent.is_own => Some(basic(username, password)?),
             _ => None,
         };
+        let Challenge::Bearer { realm, service, .. } = sent.challenge.clone() else {
+            let header = credentials.ok_or(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None))?;
+            return Ok(UpstreamAnswer::Here(fresh(header)));
+        };
         let identity = if credentials.is_some() { view.source.credential } else { CredentialId::default() };
-        let key = TokenKey {
-            requester: requester(view),
-            realm: realm.to_owned(),
-            service: service.map(str::to_owned),
-            scope: scope.to_owned(),
-            identity,
-        };
-        if let Some(header) = self.cache.get(&key) {
-            return Ok(UpstreamAnswer::Here(header));
+        let settings = &view.upstream.settings;
+        let requester = (view.upstream.group, settings.url.origin());
+        let key = TokenKey { requester, realm, service, scope: scope.to_owned(), identity };
+        // A newer token of another request stays: of many requests with the same bad token, only one fetches another.
+        if refused.is_some_and(|refused| self.cache.get(&key).as_ref() == Some(&refused.header)) {
+            self.cache.remove(&key);
         }
-        let (guard, account) = (self.guard.clone().filter(|_| credentials.is_some()), Account::of(view));
-        let permit = match &guard {
-            Some(guard) => Some(guard.permit(&account, deadline).await?),
-            None => None,
+        let cached = || {
+            let token = self.cache.last(&key).filter(|token| token.is_valid(self.clock.now()))?;
+            Some(UpstreamAnswer::Here(Authorization { cached_at: Some(token.at), ..fresh(token.answer) }))
         };
+        if let Some(token) = cached() {
+            return Ok(token);
+        }
+        let (account, is_guarded) = (Account::of(view), credentials.is_some() && !scope.is_empty());
+        let permit = if is_guarded { Some(self.guard.permit(&account, deadline).await?) } else { None };
         let turn = deadline.turn(&self.requests, &view.source).await?;
         // Another request may have fetched it meanwhile.
-        if let Some(header) = self.cache.get(&key) {
-            return Ok(UpstreamAnswer::Here(header));
+        if let Some(token) = cached() {
+            return Ok(token);
         }
-        let fetch = TokenFetch {
-            exchange: Arc::clone(&self.exchange),
-            clock: Arc::clone(&self.clock),
-            cache: self.cache.clone(),
-            timeout: self.timeout,
-            buffers: Arc::clone(&self.buffers),
-            key: key.clone(),
-            registry,
-            referred_by,
-            realm: realm_url,
-            guard,
-            account,
-            credentials,
-            ca: view.upstream.settings.ca.clone(),
-        };
-        let (fetched, _) = self
-            .flights
-            .run(key, move || fetch.run((permit, turn)))
-            .await
-            .map_err(|_| UpstreamFault::BadAnswer("the token request was abandoned".to_owned()))?;
-        Ok(match fetched? {
-            Ok(header) => UpstreamAnswer::Here(header),
-            Err(not_here) => UpstreamAnswer::NotHere(not_here),
-        })
-    }
-
-    /// Fetches a token without any cache and for no particular repository, as `docker login` does.
-    pub(super) async fn fetch_uncached(
-        &self,
-        view: &UpstreamView,
-        realm: (&str, ReferredBy),
-        service: Option<&str>,
-        deadline: &Deadline,
-    ) -> Result<UpstreamAnswer<HeaderValue>, UpstreamFault> {
-        let tokens = Self {
-            requests: Arc::clone(&self.requests),
-            exchange: Arc::clone(&self.exchange),
-            clock: Arc::clone(&self.clock),
-            cache: Remembered::new(0, Arc::clone(&self.clock)),
-            flights: SingleFlight::default(),
-            timeout: self.timeout,
-            buffers: Arc::clone(&self.buffers),
-            guard: None,
-        };
-        tokens.authorization(view, true, realm, service, "", deadline).await
-    }
-
-    /// Time limit of a token request.
-    pub(super) fn timeout(&self) -> Duration {
-        self.timeout
-    }
-
-    /// Removes a token that was refused before the end of its lifetime.
-    ///
-    /// A newer token of another request stays: of many requests with the same bad token, only one fetches another.
-    pub(super) async fn forget(&self, view: &UpstreamView, bearer: Bearer<'_>, refused: &HeaderValue) {
-        let Bearer { realm, service, scope } = bearer;
-        for identity in [view.source.credential, CredentialId::default()] {
-            let key = TokenKey {
-                requester: requester(view),
-                realm: realm.to_owned(),
-                service: service.map(str::to_owned),
-                scope: scope.to_owned(),
-                identity,
-            };
-            if self.cache.get(&key).is_some_and(|header| header == *refused) {
-                self.cache.remove(&key);
-            }
+        let (tokens, registry, ca) = (Arc::clone(self), settings.url.api(""), settings.ca.clone());
+        let fetch = TokenFetch { tokens, key, registry, referred_by: sent.server, credentials, ca, account };
+        if scope.is_empty() {
+            return Ok(UpstreamAnswer::Here(fresh(fetch.without_repository().await?)));
         }
+        let flight = self.flights.run(fetch.key.clone(), move || async move {
+            // Held until the outcome is recorded, even if no client waits for it any more.
+            let _permits = (permit, turn);
+            fetch.for_repository().await
+        });
+        let abandoned = |_| UpstreamFault::BadAnswer("the token request was abandoned".to_owned());
+        Ok(flight.await.map_err(abandoned)?.0?.map(fresh))
     }
-}
-
-/// Identifies a token.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Bearer<'a> {
-    pub(super) realm: &'a str,
-    pub(super) service: Option<&'a str>,
-    pub(super) scope: &'a str,
 }
 
 struct TokenFetch {
-    exchange: Arc<dyn HttpExchange>,
-    clock: Arc<dyn Clock>,
-    cache: Remembered<TokenKey, HeaderValue>,
-    timeout: Duration,
-    buffers: Arc<BufferBudget>,
+    tokens: Arc<UpstreamTokens>,
     key: TokenKey,
     registry: Url,
     referred_by: ReferredBy,
-    realm: Url,
     credentials: Option<HeaderValue>,
     ca: Option<Arc<str>>,
     account: Account,
-    guard: Option<Arc<CredentialGuard>>,
 }
 
 impl TokenFetch {
-    /// The permits, for the credentials and for the request, are held until the outcome is recorded, even if no client
-    /// waits for it any more.
-    async fn run(self, permits: (Option<ConcurrencyPermit>, SourcePermit)) -> TokenFetchResult {
-        let result = self.fetch().await;
-        if let Some(guard) = &self.guard {
-            guard.record(&self.account, &result);
-        }
-        drop(permits);
-        result
-    }
-
-    fn buffer(&self) -> Buffer {
-        Buffer::new(&self.buffers, BufferOwner::Group(self.account.group()))
-    }
-
-    async fn fetch(&self) -> TokenFetchResult {
-        let (response, refusal_fault) = self.request(&self.key.scope).await?;
-        let status = response.status;
-        if is_policy_denial(status) {
-            return Err(UpstreamFault::Denied(Box::new(
-                denial(response, self.buffer(), &Deadline::after(self.timeout)).await,
-            )));
-        }
-        if status == StatusCode::TOO_MANY_REQUESTS {
-            return Err(UpstreamFault::RateLimited { retry_after: retry_after(&response.headers, self.clock.now()) });
-        }
-        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            return match refusal_fault {
-                Some(fault) => Err(fault),
-                None => self.refused(response).await.map(Err),
-            };
-        }
-        if status != StatusCode::OK {
-            return Err(self.status_fault(&response));
-        }
-        self.cache_token(response).await.map(Ok)
-    }
-
-    fn status_fault(&self, response: &HttpResponse) -> UpstreamFault {
-        let retry_after = retry_after(&response.headers, self.clock.now());
-        UpstreamFault::Status { status: response.status, retry_after }
-    }
-
-    /// What it means that the endpoint gives no token: the password is wrong, or this repository is not for the account.
-    async fn refused(&self, response: HttpResponse) -> Result<UpstreamMiss, UpstreamFault> {
-        let (status, fault) = (response.status, self.status_fault(&response));
-        if self.credentials.is_some() && (status == StatusCode::UNAUTHORIZED || self.key.scope.is_empty()) {
-            return Err(UpstreamFault::CredentialsRefused(status));
-        }
-        // The page of a proxy says nothing about the repository.
-        if read_error_body(response, self.buffer(), &Deadline::after(self.timeout)).await.codes.is_empty() {
-            return Err(fault);
-        }
-        if self.credentials.is_none() {
-            return Ok(UpstreamMiss::TokenDenied);
-        }
-        // Without a repository, only the password counts.
-        match self.request("").await?.0.status {
-            StatusCode::OK => Ok(UpstreamMiss::Forbidden),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(UpstreamFault::CredentialsRefused(status)),
-            _ => Err(fault),
-        }
-    }
-
-    /// Requests a token. The response comes with the fault that a refusal means if the credentials were not sent to its
-    /// end.
-    async fn request(&self, scope: &str) -> Result<(HttpResponse, Option<UpstreamFault>), UpstreamFault> {
-        let mut url = self.realm.clone();
-        {
-            let mut query = url.query_pairs_mut();
-            if let Some(service) = &self.key.service {
-                query.append_pair("service", service);
+    async fn for_repository(&self) -> TokenFetchResult {
+        let (guard, signed_in) = (&self.tokens.guard, self.credentials.is_some());
+        match self.request(&self.key.scope).await? {
+            Ok((header, lifetime)) => {
+                // A token is refreshed before its end, so that it does not expire on the way.
+                let ahead = (lifetime / 4).min(Duration::from_secs(30));
+                self.tokens.cache.insert(self.key.clone(), header.clone(), lifetime.saturating_sub(ahead));
+                if signed_in {
+                    guard.record_accepted(&self.account);
+                }
+                Ok(UpstreamAnswer::Here(header))
             }
-            if !scope.is_empty() {
-                query.append_pair("scope", scope);
+            Err(response) => {
+                if signed_in && response.may_refuse_password() {
+                    let sign_in = async { self.without_repository().await.map(drop) };
+                    guard.check_password(&self.account, response.status, sign_in).await?;
+                }
+                response.of_token_endpoint(signed_in).map(UpstreamAnswer::NotHere)
             }
         }
-        let mut headers = HeaderMap::new();
-        headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
-        if let Some(credentials) = &self.credentials {
-            headers.insert(AUTHORIZATION, credentials.clone());
+    }
+
+    /// Fetches a token for which only the password counts, as `docker login` does.
+    async fn without_repository(&self) -> Result<HeaderValue, UpstreamFault> {
+        let response = match self.request("").await? {
+            Ok((header, _)) => return Ok(header),
+            Err(response) => response,
+        };
+        // A registry that blocks this address forbids `/v2/` to anonymous clients too.
+        let is_blocked = response.status == StatusCode::FORBIDDEN
+            && self.follow(self.registry.clone(), None).await.is_ok_and(|root| root.status == response.status);
+        let is_refused = self.credentials.is_some() && response.may_refuse_password() && !is_blocked;
+        Err(if is_refused { UpstreamFault::CredentialsRefused(response.status) } else { response.fault() })
+    }
+
+    /// Requests a token. Returns it with its lifetime, or the response that came instead.
+    async fn request(&self, scope: &str) -> Result<Result<(HeaderValue, Duration), StatusResponse>, UpstreamFault> {
+        let mut url = redirect::as_written(&self.key.realm)
+            .filter(|url| matches!(url.scheme(), "http" | "https"))
+            .ok_or_else(|| UpstreamFault::BadAnswer("the token realm is not an http or https URL".to_owned()))?;
+        if self.credentials.is_some() && !may_see_credentials(&self.registry, &url) {
+            return Err(foreign_realm(&url));
         }
-        self.follow(url, headers).await
+        let service = self.key.service.as_deref().map(|service| ("service", service));
+        url.query_pairs_mut().extend_pairs(service).extend_pairs((!scope.is_empty()).then_some(("scope", scope)));
+        let response = self.follow(url, self.credentials.as_ref()).await?;
+        let buffer = Buffer::new(&self.tokens.buffers, BufferOwner::Group(self.account.group));
+        // The body has a time limit too: all requests for this token wait for it, and a slow trickle of bytes never
+        // reaches the idle timeout.
+        let deadline = Deadline::after(self.tokens.timeout);
+        if response.status != StatusCode::OK {
+            return Ok(Err(StatusResponse::read(response, buffer, &deadline, self.tokens.clock.now()).await));
+        }
+        parse_response(&deadline.limit(read_body(response, buffer, ANSWER_MAX_BYTES, "token")).await??).map(Ok)
     }
 
     /// Sends the request, and follows redirects by the rules for registries. Credentials are sent only to realms that
-    /// may see them. If a redirect removed them, the response comes with the fault that a refusal then means.
-    async fn follow(
-        &self,
-        mut url: Url,
-        mut headers: HeaderMap,
-    ) -> Result<(HttpResponse, Option<UpstreamFault>), UpstreamFault> {
-        let (mut refusal_fault, mut referred_by) = (None, self.referred_by);
+    /// may see them.
+    async fn follow(&self, mut url: Url, credentials: Option<&HeaderValue>) -> Result<HttpResponse, UpstreamFault> {
+        let (mut withheld, mut referred_by) = (None, Some(self.referred_by));
         for _ in 0..=limits::UPSTREAM_REDIRECTS_MAX {
-            let request = HttpRequest {
-                method: Method::GET,
-                url: url.clone(),
-                headers: headers.clone(),
-                timeout: self.timeout,
-                bulk: false,
-                referred_by: Some(referred_by),
-                group: Some(self.account.group()),
-                ca: self.ca.clone(),
-            };
-            let response = self.exchange.send(request).await.map_err(transport_fault)?;
+            let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static("application/json"))]);
+            headers.extend(credentials.filter(|_| withheld.is_none()).map(|value| (AUTHORIZATION, value.clone())));
+            let (method, timeout, bulk) = (Method::GET, self.tokens.timeout, false);
+            let (group, ca) = (Some(self.account.group), self.ca.clone());
+            let request = HttpRequest { method, url: url.clone(), headers, timeout, bulk, referred_by, group, ca };
+            let response = self.tokens.exchange.send(request).await.map_err(transport_fault)?;
             if !is_redirect(response.status) {
-                return Ok((response, refusal_fault));
+                let is_refused = matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+                return withheld.filter(|_| is_refused).map_or(Ok(response), Err);
             }
             url = redirect_target(&url, &response.headers)?;
-            referred_by = ReferredBy(response.remote);
-            if headers.contains_key(AUTHORIZATION) && !may_see_credentials(&self.registry, &url) {
-                headers.remove(AUTHORIZATION);
-                refusal_fault = Some(UpstreamFault::ForeignRealm(url.host_str().unwrap_or_default().to_owned()));
+            referred_by = Some(ReferredBy(response.remote));
+            if credentials.is_some() && !may_see_credentials(&self.registry, &url) {
+                withheld = Some(foreign_realm(&url));
             }
         }
         Err(UpstreamFault::Redirect("too many redirects".to_owned()))
     }
+}
 
-    async fn cache_token(&self, response: HttpResponse) -> Result<HeaderValue, UpstreamFault> {
-        // The body has a time limit too: all requests for this token wait for it, and a slow trickle of bytes never
-        // reaches the idle timeout.
-        let body = tokio::time::timeout(self.timeout, read_bounded(response, self.buffer(), ANSWER_MAX_BYTES));
-        let body = body.await.map_err(|_| UpstreamFault::Timeout(self.timeout))??;
-        let (header, lifetime) = parse_response(&body)?;
-        // A token is refreshed before its end, by a quarter of its lifetime and at most 30 s, so that it does not
-        // expire on the way.
-        let ahead = (lifetime / 4).min(Duration::from_secs(30));
-        self.cache.insert(self.key.clone(), header.clone(), lifetime.saturating_sub(ahead));
-        Ok(header)
-    }
+fn foreign_realm(url: &Url) -> UpstreamFault {
+    UpstreamFault::ForeignRealm(url.host_str().unwrap_or_default().to_owned())
 }
 
 #[cfg(test)]
@@ -435,7 +315,6 @@ mod tests {
     use roadstead_proto::clock::ManualClock;
     use roadstead_proto::domain::epoch::Epoch;
     use roadstead_proto::domain::registry::UpstreamId;
-    use roadstead_proto::domain::time::Timestamp;
     use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
 
     use super::*;
@@ -488,7 +367,7 @@ mod tests {
     }
 
     /// Tokens from this exchange, with one request at a time, and an upstream that needs them.
-    fn tokens(exchange: &Arc<Redirecting>) -> (UpstreamTokens, Arc<SourceLimits>, UpstreamView) {
+    fn tokens(exchange: &Arc<Redirecting>) -> (Arc<UpstreamTokens>, Arc<SourceLimits>, UpstreamView) {
         let (requests, clock) = (Arc::new(SourceLimits::new(2, 1, 1)), Arc::new(ManualClock::at(Timestamp(1))));
         let metrics = Metrics::new(&Telemetry::new().unwrap().meter());
         let (guard, _refusals) = CredentialGuard::new(Arc::clone(&clock) as Arc<_>, metrics);
@@ -512,14 +391,19 @@ mod tests {
         (tokens, requests, view)
     }
 
+    fn challenge_of(server: ReferredBy) -> SentChallenge {
+        let challenge = Challenge::Bearer { realm: "https://a.example/".into(), service: None, error: None };
+        SentChallenge { challenge, server, is_own: true, is_hidden: false }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_token_request_waits_for_its_turn() {
         let exchange = Arc::new(Redirecting::default());
         let (tokens, requests, view) = tokens(&exchange);
         let deadline = Deadline::after(Duration::from_secs(1));
         let other = deadline.turn(&requests, &view.source).await.unwrap();
-        let realm = ("https://a.example/", ReferredBy(None));
-        let mut answer = Box::pin(tokens.authorization(&view, true, realm, None, "", &deadline));
+        let realm = challenge_of(ReferredBy(None));
+        let mut answer = Box::pin(tokens.answer(&view, &realm, "a", None, &deadline));
         assert!(tokio::time::timeout(Duration::from_millis(1), &mut answer).await.is_err());
         drop(other);
         assert!(matches!(answer.await, Ok(UpstreamAnswer::Here(_))));
@@ -530,8 +414,8 @@ mod tests {
         let exchange = Arc::new(Redirecting::default());
         let (tokens, _, view) = tokens(&exchange);
         let registry = ReferredBy(Some([192, 0, 2, 1].into()));
-        let (realm, deadline) = (("https://a.example/", registry), Deadline::after(Duration::from_secs(1)));
-        let answer = tokens.authorization(&view, true, realm, None, "", &deadline).await;
+        let (realm, deadline) = (challenge_of(registry), Deadline::after(Duration::from_secs(1)));
+        let answer = tokens.answer(&view, &realm, "a", None, &deadline).await;
         assert!(matches!(answer, Ok(UpstreamAnswer::Here(_))));
         assert_eq!(*exchange.0.lock().unwrap(), [Some(registry), Some(ReferredBy(Some([192, 0, 2, 2].into())))]);
     }

@@ -238,7 +238,7 @@ async fn defect_11_a_404_is_oci_json() {
     for refusal in
         [registry::Fault::status(404, "UNKNOWN"), registry::Fault::bare_status(404, "<html>nope</html>").on_content()]
     {
-        world.upstreams[0].set_faults([refusal]);
+        world.upstreams[1].set_faults([refusal]);
         for (path, code) in [
             (manifest("a", "missing"), "MANIFEST_UNKNOWN"),
             (manifest("a", ABSENT), "MANIFEST_UNKNOWN"),

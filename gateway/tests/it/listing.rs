@@ -237,6 +237,28 @@ async fn the_fallback_tag_is_used_without_the_referrers_api() {
 }
 
 #[tokio::test]
+async fn referrers_under_the_fallback_tag_are_at_most_a_minute_old() {
+    let world = World::start().await;
+    let (image, signature, other) = signed(30);
+    let ((tag, old), (_, new)) = (fallback(&signature), fallback(&other));
+    let without_api = Fault::status(404, "UNSUPPORTED").on(Kind::Referrers);
+    world.upstream().set_faults([without_api.clone()]);
+    world.upstream().push("a", &tag, &old);
+    world.get(&manifest("a", &tag)).await;
+    world.tag_recorded("a", &tag).await;
+    world.upstream().push("a", &tag, &new);
+    let listed_after = async |seconds| {
+        world.clock.advance(Duration::from_secs(seconds));
+        world.get(&format!("a/referrers/{}", image.digest())).await.body
+    };
+    assert_eq!(&listed_after(50).await, old.bytes());
+    assert_eq!(&listed_after(11).await, new.bytes());
+    world.settle(new.digest()).await;
+    world.upstream().set_faults([without_api, Fault::status(404, "MANIFEST_UNKNOWN").on_manifests()]);
+    assert!(!String::from_utf8_lossy(&listed_after(61).await).contains("sha256"), "the tag was deleted");
+}
+
+#[tokio::test]
 async fn incomplete_referrers_are_not_cacheable() {
     let world = World::with(vec![Config::default(), Config::default()], |_| {}).await;
     let (image, signature, _) = signed(40);

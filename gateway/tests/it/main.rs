@@ -3,6 +3,7 @@
 
 mod addressing;
 mod answer;
+mod answer_table;
 mod audit;
 mod budget;
 mod ci;
@@ -18,6 +19,7 @@ mod fills;
 mod fleet;
 mod forbidden_addresses;
 mod freshness;
+mod front;
 mod full_store;
 mod jobs;
 mod layering;
@@ -34,6 +36,7 @@ mod recording;
 mod redirects;
 mod refresh_ahead;
 mod regions;
+mod remembered_answers;
 mod responses;
 mod rules;
 mod shared_upstreams;

@@ -80,7 +80,7 @@ async fn a_404_for_an_anonymous_request_is_retried_with_credentials() {
         world.upstream().set_faults([refusal.on(Kind::ManifestGet).times(1)]);
         assert_eq!(world.get(&manifest(&repository, "x")).await.digest(), image.digest());
     }
-    assert_eq!(world.upstream().counters().of(Kind::Ping), 1, "the challenge is remembered");
+    assert_eq!(world.upstream().counters().of(Kind::Ping), 3, "once for each repository");
 }
 
 #[tokio::test]

@@ -104,11 +104,11 @@ async fn a_refused_password_is_sent_once_a_minute_and_reported() {
         assert!(answers.iter().all(|answer| !answer.status.is_success()));
         world.upstream().counters().of(Kind::Token)
     };
-    assert_eq!(pull_all().await, 1, "twenty repositories are one sign-in");
+    assert_eq!(pull_all().await, 2, "one sign-in for twenty repositories, and one without a repository");
     world.clock.advance(Duration::from_secs(59));
-    assert_eq!(pull_all().await, 1);
+    assert_eq!(pull_all().await, 2);
     world.clock.advance(Duration::from_secs(2));
-    assert_eq!(pull_all().await, 2, "one probe after a minute");
+    assert_eq!(pull_all().await, 3, "one probe after a minute");
     assert!(world.counted("roadstead_upstream_credentials_refused", " 1").await);
     let audit = format!("{}/api/v1/audit?kind=change", world.base());
     let recorded = async || {
@@ -128,11 +128,11 @@ async fn a_refused_basic_password_is_sent_once_a_minute() {
         assert!(answers.iter().all(|answer| !answer.status.is_success()));
         world.upstream().counters().total()
     };
-    assert_eq!(pull_all().await, 21, "each repository asks without it, and one with it");
+    assert_eq!(pull_all().await, 22, "each repository asks without it; one of them and `/v2/` with it");
     world.clock.advance(Duration::from_secs(59));
-    assert_eq!(pull_all().await, 21);
+    assert_eq!(pull_all().await, 22);
     world.clock.advance(Duration::from_secs(2));
-    assert_eq!(pull_all().await, 22, "one probe after a minute");
+    assert_eq!(pull_all().await, 23, "one probe after a minute");
 }
 
 #[tokio::test]

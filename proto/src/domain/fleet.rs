@@ -63,12 +63,26 @@ pub struct SourceStatus {
     pub blobs: Option<RetryAfter>,
     /// Set while the source refuses all other requests.
     pub manifests: Option<RetryAfter>,
+    /// How long ago the source last accepted the credentials.
+    pub signed_in: Option<Duration>,
+    /// How long ago the source passed a connection test, or answered again after faults.
+    pub recovered: Option<Duration>,
 }
 
+/// How long a sign-in or a recovery is reported: longer than a change of the raft leader takes.
+const SUCCESS_REPORTED_FOR: Duration = Duration::from_secs(30);
+
 impl SourceStatus {
+    /// A status with nothing to report.
+    pub fn new(group: GroupId, source: SourceId) -> Self {
+        let (signed_in, recovered) = (None, None);
+        Self { group, source, counted: None, rate: None, blobs: None, manifests: None, signed_in, recovered }
+    }
+
     /// Whether there is anything to report.
     pub fn is_news(&self) -> bool {
-        self.rate.is_some() || self.blobs.is_some() || self.manifests.is_some()
+        let has_success = self.signed_in.iter().chain(&self.recovered).any(|age| *age < SUCCESS_REPORTED_FOR);
+        has_success || self.rate.is_some() || self.blobs.is_some() || self.manifests.is_some()
     }
 }
 
@@ -132,16 +146,19 @@ pub struct MergedSources(BTreeMap<(GroupId, SourceId, Option<String>), SourceSta
 impl MergedSources {
     /// Adds a status that was reported `ago`.
     pub fn add(&mut self, status: &SourceStatus, ago: Duration) {
-        let SourceStatus { group, source, counted, rate, blobs, manifests } = status.clone();
+        let SourceStatus { group, source, counted, rate, blobs, manifests, signed_in, recovered } = status.clone();
         let rate = rate.map(|rate| RateReading { age: rate.age.saturating_add(ago), ..rate });
         let rate = rate.filter(|rate| rate.age < rate.window);
         let key = (group, source.clone(), counted.clone());
-        let empty = SourceStatus { group, source, counted, rate: None, blobs: None, manifests: None };
+        let empty = SourceStatus { counted, ..SourceStatus::new(group, source) };
         let merged = self.0.entry(key).or_insert(empty);
         if let Some(rate) = rate
             && merged.rate.as_ref().is_none_or(|merged| (rate.age, rate.remaining) < (merged.age, merged.remaining))
         {
             merged.rate = Some(rate);
+        }
+        for (latest, age) in [(&mut merged.signed_in, signed_in), (&mut merged.recovered, recovered)] {
+            *latest = age.map(|age| age.saturating_add(ago)).into_iter().chain(*latest).min();
         }
         merged.blobs = merged.blobs.max(blobs.and_then(|pause| pause.after(ago)));
         merged.manifests = merged.manifests.max(manifests.and_then(|pause| pause.after(ago)));
@@ -170,7 +187,7 @@ mod tests {
         let window = Duration::from_secs(60);
         let rate = RateReading { limit: None, remaining, window, age: Duration::from_secs(age) };
         let manifests = manifests.map(pause);
-        SourceStatus { group: GroupId(1), source: source(), counted: None, rate: Some(rate), blobs: None, manifests }
+        SourceStatus { rate: Some(rate), manifests, ..SourceStatus::new(GroupId(1), source()) }
     }
 
     #[test]

@@ -39,6 +39,8 @@ impl Record for SourceStatus {
             blobs: self.blobs.map(pause_to),
             manifests: self.manifests.map(pause_to),
             group: self.group.0,
+            signed_in_ms: self.signed_in.map(millis),
+            recovered_ms: self.recovered.map(millis),
         }
     }
 
@@ -56,6 +58,8 @@ impl Record for SourceStatus {
             }),
             blobs: m.blobs.map(pause_from).transpose()?,
             manifests: m.manifests.map(pause_from).transpose()?,
+            signed_in: m.signed_in_ms.map(Duration::from_millis),
+            recovered: m.recovered_ms.map(Duration::from_millis),
         })
     }
 }

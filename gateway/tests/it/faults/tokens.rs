@@ -43,7 +43,7 @@ lines! {
         .expect(ClientResult::Error(404, "MANIFEST_UNKNOWN")).requests([(Kind::ManifestGet, 2), (Kind::Token, 1)]),
     the_credentials_are_refused => tag("the token endpoint refuses the stored credentials (401)", [])
         .with_registry(registry(TokenAuth { credentials: credentials(), anonymous: false, ..TokenAuth::default() }))
-        .signed_in("user", "wrong"),
+        .signed_in("user", "wrong").requests([(Kind::ManifestGet, 1), (Kind::Token, 2)]),
     the_challenge_is_only_at_the_root => tag("anonymous clients get 404, and only `/v2/` answers with a challenge", [
             Fault::status(404, "NAME_UNKNOWN").on(Kind::ManifestGet).times(1),
         ])

@@ -30,14 +30,7 @@ pub(super) async fn the_status_of_sources_is_merged<S: MetaStore + Leases>(store
         let (window, age) = (Duration::from_secs(3600), Duration::from_secs(age));
         let rate = RateReading { limit: Some(100), remaining, window, age };
         let manifests = pause.map(|left| RetryAfter { left, status: 429 });
-        SourceStatus {
-            group: GroupId(1),
-            source: source.clone(),
-            counted: None,
-            rate: Some(rate),
-            blobs: None,
-            manifests,
-        }
+        SourceStatus { rate: Some(rate), manifests, ..SourceStatus::new(GroupId(1), source.clone()) }
     };
     let pause = Duration::from_secs(600);
     let older = Report { circuits: vec![status(9, 60, Some(pause))], ..Report::default() };

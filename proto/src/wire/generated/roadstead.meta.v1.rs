@@ -2423,6 +2423,12 @@ pub struct SourceStatus {
     /// the group of the upstreams
     #[prost(uint64, tag = "7")]
     pub group: u64,
+    /// how long ago the source last accepted the credentials
+    #[prost(uint64, optional, tag = "8")]
+    pub signed_in_ms: ::core::option::Option<u64>,
+    /// how long ago it passed a connection test, or answered again after faults
+    #[prost(uint64, optional, tag = "9")]
+    pub recovered_ms: ::core::option::Option<u64>,
 }
 /// The source asked for a pause.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

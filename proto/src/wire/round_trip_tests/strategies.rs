@@ -627,8 +627,11 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
     let pause = move || option::of((millis(), any::<u16>()).prop_map(|(left, status)| RetryAfter { left, status }));
     let rate = (option::of(any::<u64>()), any::<u64>(), millis(), millis())
         .prop_map(|(limit, remaining, window, age)| RateReading { limit, remaining, window, age });
-    (".{0,9}", any::<[u8; 16]>(), option::of(".{0,9}"), option::of(rate), (pause(), pause(), any::<u64>())).prop_map(
-        |(origin, credential, counted, rate, (blobs, manifests, group))| SourceStatus {
+    let rest = (pause(), pause(), any::<u64>(), option::of(millis()), option::of(millis()));
+    (".{0,9}", any::<[u8; 16]>(), option::of(".{0,9}"), option::of(rate), rest).prop_map(
+        |(origin, credential, counted, rate, (blobs, manifests, group, signed_in, recovered))| SourceStatus {
+            signed_in,
+            recovered,
             group: GroupId(group),
             source: SourceId { base: Base::from_stored(origin), credential: CredentialId(credential) },
             counted,
