@@ -11,6 +11,7 @@
 //! | `tls/` | `roadstead tls`: the certificate authority of a cluster and its certificates |
 //! | `client/` | `registry`, `upstream`, `token`, `key`, `cache`, `apply`, `export`, `login`, `doctor`, for a running server |
 //! | `healthcheck.rs` | `roadstead healthcheck`: the health check of a container |
+//! | `missing_owns.rs` | the warning about a private upstream before a public one |
 //! | `upstream_table.rs` | the keys of `[[upstream]]`, for `apply` and the first start; `--upstream NAME=URL` |
 //! | `settings/` | options of `serve` and `gateway`: flags, variables, file keys, defaults, validation |
 //! | `directory/` | the data directory: its files and lock, the admin token and the secret key |
@@ -29,6 +30,7 @@ mod directory;
 mod exit;
 mod gateway;
 mod healthcheck;
+mod missing_owns;
 mod node;
 mod own_secrets;
 mod serve;

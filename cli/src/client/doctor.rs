@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use roadstead_gateway::api::{Caller, FullRegistry};
+use roadstead_gateway::api::{Caller, FullRegistry, FullUpstream};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::domain::time::Timestamp;
 use serde_json::json;
@@ -21,6 +21,7 @@ use super::find::{Named as _, registry};
 use super::output::{CommandOutput, cell};
 use super::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, Runtime, containerd};
 use crate::exit::sentence;
+use crate::missing_owns::{self, OrderedUpstream};
 use crate::written::{days_until, shown};
 
 pub(super) const LONG_ABOUT: &str = "\
@@ -164,6 +165,7 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
             let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
             let says = format!("registry {} `{}` has {upstreams} upstreams; {open}", found.id(), cell(found.name()));
             checks.push(Check::new("registry", upstreams > 0, says));
+            checks.extend(lookup_order(api, &found).await);
             (checks, Some(found))
         }
         Err(error) => {
@@ -171,6 +173,23 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
             (checks, None)
         }
     }
+}
+
+/// Warns about private upstreams without `owns`. That is not a failure: it may be intended.
+async fn lookup_order(api: &Api, registry: &FullRegistry) -> Vec<Check> {
+    let all: Received<Vec<FullUpstream>> = match api.list("list upstreams", FullUpstream::PATH, &[], usize::MAX).await {
+        Ok(all) => all,
+        Err(error) => return vec![Check::failed("upstreams", &error)],
+    };
+    let mut links = registry.registry_upstreams.clone();
+    links.sort_by_key(|link| link.position);
+    let ordered = links.iter().filter_map(|link| {
+        let FullUpstream { common, owns, .. } = all.iter().find(|upstream| upstream.id() == link.upstream_id)?;
+        let (has_credentials, owns_names) = (common.username.is_some(), !owns.is_empty());
+        Some(OrderedUpstream { name: &common.name, url: common.url.parse().ok()?, has_credentials, owns_names })
+    });
+    let check = |warning| Check::new("order", None, format!("warning: {warning}"));
+    missing_owns::warnings(ordered).into_iter().map(check).collect()
 }
 
 /// What a registry serves as a mirror.

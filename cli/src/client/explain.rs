@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use roadstead_gateway::api::{ExplainedUpstream, Explanation, Freshness, PermittedPuller};
+use roadstead_gateway::api::{ExplainedUpstream, Explanation, Freshness, PermittedPuller, Verdict};
 
 use super::output::{Column, cell, optional, rows, seconds, size, time_or, yes_or_no};
 use crate::written::{UNKNOWN, shown};
@@ -101,6 +101,9 @@ fn is_cached(explained: &Explanation) -> bool {
 }
 
 fn verdict(upstream: &ExplainedUpstream) -> String {
+    if upstream.verdict == Verdict::NotOwner {
+        return "not asked: it does not own this name".to_owned();
+    }
     let Some(deciding) = &upstream.rule else { return cell(upstream.verdict) };
     let rule = &deciding.rule;
     let instead = rule.instead.as_ref().map(|instead| format!("use {instead} instead"));

@@ -27,6 +27,7 @@ use super::secret_reference::Variable;
 use super::storage::{self, StorageSettings, StorageSettingsError};
 use super::tls::TlsError;
 use super::upstreams::{self, InitialUpstream, UpstreamError};
+use crate::missing_owns::{self, OrderedUpstream};
 use crate::written::{DurationText, STORE_SIZE_MIN, SizeText};
 
 /// More prefetches never run.
@@ -288,6 +289,12 @@ impl Settings {
                 deviations.push(format!("the password of upstream `{}` is sent without TLS", upstream.name));
             }
         }
+        deviations.extend(missing_owns::warnings(self.upstreams.iter().map(|upstream| OrderedUpstream {
+            name: &upstream.name,
+            url: upstream.url.clone(),
+            has_credentials: upstream.credentials.is_some(),
+            owns_names: !upstream.owns.patterns().is_empty(),
+        })));
         for network in self.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {
             deviations.push(format!(
                 "allow_upstream_networks contains {network}, which is more than the addresses of registries"

@@ -170,6 +170,7 @@ fn deviations_from_the_checklist_are_warnings() {
         ("public_url = \"http://images.example\"", &["public_url is not https"]),
         ("admin_listen = \"0.0.0.0:81\"", &["can read the metrics"]),
         ("allow_upstream_networks = [\"0.0.0.0/0\"]", &["contains 0.0.0.0/0"]),
+        ("upstream = [{name = 'a', url = 'https://a.example'}, {name = 'b', url = 'https://quay.io'}]", &["`owns`"]),
     ] {
         let found = warnings(text);
         assert_eq!(found.len(), parts.len(), "{text}: {found:?}");

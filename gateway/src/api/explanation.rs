@@ -88,7 +88,7 @@ pub struct ExplainedUpstream {
     pub url: String,
     /// Its position, from 1; 1 is asked first.
     pub position: usize,
-    /// Whether its rules allow the image.
+    /// Whether its rules allow the image. `not_owner`: it is not asked, because it owns other images or another upstream owns this one.
     pub verdict: Verdict,
     /// The rule that decided; null if none matched.
     pub rule: Option<DecidingRule>,
@@ -103,6 +103,7 @@ names! {
     Verdict {
         Allowed = "allowed",
         Denied = "denied",
+        NotOwner = "not_owner",
     }
 }
 

@@ -68,7 +68,7 @@ pub struct FullUpstream {
     pub on_error: OnError,
     /// The rules that allow or deny images.
     pub rules: Vec<Rule>,
-    /// Patterns of images that only this upstream of a registry is asked for.
+    /// Patterns of images that only this upstream of a registry is asked for. If there are any, it is asked for no others.
     pub owns: Vec<String>,
     /// Certificate authorities (PEM) that are trusted for this upstream in addition; null if none.
     pub ca: Option<String>,
@@ -157,7 +157,8 @@ pub struct FullUpstreamFields {
     pub on_error: Option<OnError>,
     /// The rules in order, at most 50. The most specific one that matches decides.
     pub rules: Option<Vec<Rule>>,
-    /// Patterns of images that only this upstream is asked for, such as `platform/**`; at most 50.
+    /// Patterns of images that only this upstream is asked for, such as `platform/**`; at most 50. If there are any, it is
+    /// asked for no others.
     pub owns: Option<Vec<String>>,
     /// Certificate authorities (PEM) to trust for this upstream in addition. An empty text removes them.
     #[schemars(length(max = limits::UPSTREAM_CA_MAX))]

@@ -37,6 +37,7 @@ pub struct Permit {
     held: Option<RequestPermits>,
     /// The rule that excluded an upstream, if any.
     denial: Option<Arc<Denial>>,
+    other_owner: Option<Arc<UpstreamView>>,
     /// The configuration that allows it.
     revision: Revision,
 }
@@ -93,6 +94,11 @@ impl Permit {
         self.denial.as_ref()
     }
 
+    /// An upstream that is not asked because it owns other images.
+    pub fn other_owner(&self) -> Option<&UpstreamView> {
+        self.other_owner.as_deref()
+    }
+
     pub fn repository(&self) -> &RepositoryName {
         &self.repository
     }
@@ -132,12 +138,14 @@ pub fn decide(
         None => view,
         Some(namespace) => view.namespaces.get(namespace).ok_or(PermitError::UnknownNamespace)?,
     };
-    let (registry, denial) = rules::apply(registry, &repository, tag);
+    let other_owner = rules::other_owner(registry, &repository).cloned();
+    let substitute = namespace.and_then(|_| rules::substitute(view, registry, &repository));
+    let (registry, denial) = rules::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
     match denial.map(Arc::new) {
         Some(denial) if registry.upstreams.is_empty() => Err(PermitError::Rule(denial)),
         denial => {
-            let (namespace, client) = (namespace.cloned(), ClientKey::Background);
-            Ok(Permit { registry, repository, namespace, client, held: None, denial, revision: snapshot.revision })
+            let (namespace, client, revision) = (namespace.cloned(), ClientKey::Background, snapshot.revision);
+            Ok(Permit { registry, repository, namespace, client, held: None, denial, other_owner, revision })
         }
     }
 }

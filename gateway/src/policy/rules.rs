@@ -41,7 +41,9 @@ impl fmt::Display for Denial {
 }
 
 /// Returns the registry with only those upstreams that may be called for this image: the ones whose rules allow it, and
-/// only its owners if it has any. Also returns the denial to report if none of them has the image: the first that names
+/// only its owners if it has any, and no owners of other images.
+///
+/// Also returns the denial to report if none of them has the image: the first that names
 /// a replacement, otherwise the first.
 pub(super) fn apply(
     view: &Arc<RegistryView>,
@@ -62,7 +64,7 @@ pub(super) fn apply(
     for upstream in &view.upstreams {
         if owns(upstream) {
             is_owned = true;
-        } else if is_owned {
+        } else if is_owned || !upstream.upstream.settings.owns.patterns().is_empty() {
             continue;
         }
         match verdict(upstream) {
@@ -71,12 +73,31 @@ pub(super) fn apply(
         }
     }
     if denials.is_empty() {
-        let view = if is_owned { Arc::new(view.with_upstreams(allowed)) } else { Arc::clone(view) };
+        let is_reduced = allowed.len() < view.upstreams.len();
+        let view = if is_reduced { Arc::new(view.with_upstreams(allowed)) } else { Arc::clone(view) };
         return (view, None);
     }
     let has_replacement = |denial: &Denial| denial.rule.as_ref().is_some_and(|(_, rule)| rule.instead.is_some());
     let reported = denials.iter().position(has_replacement).unwrap_or(0);
     (Arc::new(view.with_upstreams(allowed)), Some(denials.swap_remove(reported)))
+}
+
+/// The first upstream that is not asked for this image because it owns others.
+pub(super) fn other_owner<'a>(view: &'a RegistryView, repository: &RepositoryName) -> Option<&'a Arc<UpstreamView>> {
+    view.upstreams.iter().find(|view| view.upstream.settings.owns.excludes(repository))
+}
+
+/// If the upstream that a client named by `ns` owns other images, the next upstream with the same
+/// address takes its place: a registry may be linked once for private images and once for public ones.
+pub(super) fn substitute(
+    whole: &RegistryView,
+    named: &RegistryView,
+    repository: &RepositoryName,
+) -> Option<Arc<RegistryView>> {
+    let url = &other_owner(named, repository)?.upstream.settings.url;
+    let mut same = whole.upstreams.iter().filter(|view| view.upstream.settings.url.is_same_address(url));
+    let next = same.find(|view| !view.upstream.settings.owns.excludes(repository))?;
+    Some(Arc::new(RegistryView::narrowed(&whole.registry, next)))
 }
 
 fn denial(upstream: &UpstreamView, rule: Option<usize>) -> Denial {

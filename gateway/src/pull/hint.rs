@@ -59,5 +59,9 @@ pub(super) fn hint(permit: &Permit) -> Option<String> {
             "did you mean {name}? The registry address in the configuration of the client must not contain /v2"
         ));
     }
-    (has_hub && repository.has_one_segment()).then(|| format!("did you mean library/{repository}?"))
+    if has_hub && repository.has_one_segment() {
+        return Some(format!("did you mean library/{repository}?"));
+    }
+    let name = &permit.other_owner()?.upstream.settings.name;
+    Some(format!("upstream `{name}` was not asked, because its setting `owns` does not include this name"))
 }

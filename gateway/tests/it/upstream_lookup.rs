@@ -297,6 +297,32 @@ async fn a_skipped_upstream_is_asked_again() {
 }
 
 #[tokio::test]
+async fn an_upstream_that_owns_names_is_asked_for_no_others() {
+    let owns = OwnedImages::parse(&["platform/**"]).unwrap();
+    let world = World::with(vec![registry::Config::default(); 2], |settings| settings[0].owns = owns).await;
+    world.upstreams[0].set_faults([Fault::status(503, "UNAVAILABLE")]);
+    world.upstreams[1].push("library/nginx", "1", &image(46));
+    assert_eq!(world.get(&manifest("library/nginx", "1")).await.digest(), image(46).digest());
+    let missing = world.get(&manifest("team/app", "1")).await;
+    assert_eq!(missing.status.as_u16(), 404);
+    assert!(missing.message().contains("upstream `first` was not asked"), "{}", missing.message());
+    assert_eq!(world.upstreams[0].counters().total(), 0);
+}
+
+#[tokio::test]
+async fn a_named_registry_is_served_by_its_next_upstream_if_the_first_owns_other_names() {
+    let world = World::with(vec![registry::Config::default(); 2], |settings| {
+        settings[0].owns = OwnedImages::parse(&["platform/**"]).unwrap();
+        settings[1].url = settings[0].url.clone();
+    })
+    .await;
+    world.upstream().push("library/nginx", "1", &image(47));
+    let path = format!("library/nginx/manifests/1?ns={}", world.upstream().addr());
+    assert_eq!(world.get(&path).await.digest(), image(47).digest());
+    world.tag_recorded_at(UpstreamId(2), "library/nginx", "1").await;
+}
+
+#[tokio::test]
 async fn only_the_owning_upstream_is_asked_for_owned_names() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
     let world = World::with(configs, |settings| {

@@ -70,7 +70,7 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Rules(Vec<Rule>);
 
-/// The images that an upstream owns: no other upstream of a registry is asked for them.
+/// The images that an upstream owns: no other upstream of a registry is asked for them, and it is asked for no others.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct OwnedImages(Vec<ImagePattern>);
 
@@ -141,6 +141,11 @@ impl OwnedImages {
     /// The patterns.
     pub fn patterns(&self) -> &[ImagePattern] {
         &self.0
+    }
+
+    /// Whether the upstream owns other images only, and so is not asked for this one.
+    pub fn excludes(&self, repository: &RepositoryName) -> bool {
+        !self.0.is_empty() && !self.contains(repository)
     }
 
     /// Whether the upstream owns an image.

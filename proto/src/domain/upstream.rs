@@ -310,7 +310,7 @@ pub struct UpstreamSettings {
     pub on_error: OnError,
     /// Which images may be pulled through it.
     pub rules: Rules,
-    /// Images for which only this upstream is asked.
+    /// Images for which only this upstream is asked. If there are any, it is asked for no others.
     pub owns: OwnedImages,
     /// Certificate authorities (PEM) that are trusted for this upstream, besides those of the gateway.
     pub ca: Option<Arc<str>>,
@@ -330,10 +330,12 @@ impl UpstreamSettings {
     }
 
     /// Whether this upstream could itself download what `other` downloaded from a repository: it has the same address and account,
-    /// and its rules allow the repository. Only then is its confirmation that it has the same blob sufficient to use the bytes
+    /// and its rules and owned names allow the repository. Only then is its confirmation that it has the same blob sufficient to use the bytes
     /// of `other`. Otherwise its server could obtain private content by confirming every digest.
     pub fn could_download_from(&self, other: &Self, repository: &RepositoryName) -> bool {
-        self.is_duplicate_of(other) && rule::decide_on_tag(&self.rules, repository, None).allowed
+        self.is_duplicate_of(other)
+            && !self.owns.excludes(repository)
+            && rule::decide_on_tag(&self.rules, repository, None).allowed
     }
 
     /// Whether both use the same account, or both are anonymous.
@@ -399,6 +401,14 @@ mod tests {
             api("https://docker.io", "library/x/tags/list"),
             "https://registry-1.docker.io/v2/library/x/tags/list"
         );
+    }
+
+    #[test]
+    fn an_upstream_could_not_download_outside_the_names_that_it_owns() {
+        let other = UpstreamSettings::new("a", "https://a.example".parse().unwrap());
+        let owner = UpstreamSettings { owns: OwnedImages::parse(&["team/**"]).unwrap(), ..other.clone() };
+        let could = |name: &str| owner.could_download_from(&other, &name.parse().unwrap());
+        assert_eq!((could("team/app"), could("secret/app")), (true, false));
     }
 
     #[test]

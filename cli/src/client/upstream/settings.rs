@@ -37,7 +37,7 @@ pub(crate) struct Settings {
     /// Whether a pull fails or continues with the next upstream when this one fails
     #[arg(long, value_parser = named(OnError::ALL, OnError::name))]
     on_error: Option<OnError>,
-    /// Images that only this upstream is asked for, such as 'platform/**'; can be repeated; '' removes all
+    /// Ask only this upstream for these images (and for no others), such as 'platform/**'; can be repeated; '' removes all
     #[arg(long, value_name = "PATTERN")]
     owns: Vec<String>,
     /// File with certificate authorities (PEM) to trust for this upstream; '' removes them

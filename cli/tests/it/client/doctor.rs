@@ -42,6 +42,24 @@ impl Console {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_warns_about_a_private_upstream_until_it_owns_its_names() {
+    let console = Console::new().await;
+    let run = |args: &[&str]| {
+        let told = said(console.command(args));
+        assert_eq!(told.code, Some(0), "{told:?}");
+        told.out
+    };
+    let password = console.world.path("password");
+    std::fs::write(&password, "secret").unwrap();
+    run(&["upstream", "update", "1", "--username", "robot", "--password-file", password.to_str().unwrap()]);
+    run(&["upstream", "add", "public", "http://127.0.0.1:1", "--registry", "1"]);
+    assert!(console.doctor(&[]).out.contains("list its images in `owns`"));
+    run(&["upstream", "update", "1", "--owns", "platform/**"]);
+    assert!(!console.doctor(&[]).out.contains("`owns`"));
+    assert!(run(&["cache", "explain", "library/nginx:1"]).contains("not asked: it does not own this name"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_prints_missing_configuration() {
     let console = Console::new().await;
     console.install("docker", "exit 1");

@@ -299,7 +299,11 @@ impl Findings<'_> {
             name: settings.name.clone(),
             url: settings.url.to_string(),
             position,
-            verdict: if verdict.allowed { Verdict::Allowed } else { Verdict::Denied },
+            verdict: match &self.permit {
+                _ if !verdict.allowed => Verdict::Denied,
+                Ok(permit) if permit.allows(*id) => Verdict::Allowed,
+                _ => Verdict::NotOwner,
+            },
             rule: verdict.rule.and_then(rule),
             cached: self.tagged.contains(id) || has_access,
             not_here: self.not_here.contains(id),
