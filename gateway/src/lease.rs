@@ -151,7 +151,7 @@ impl Session {
         key: LeaseKey,
         entry: EntryRef,
         upstream_epoch: Epoch,
-        replaces: Option<FencingToken>,
+        unreadable: Option<FencingToken>,
     ) -> Result<LeaseResponse, MetaError> {
         let mut reopened = false;
         loop {
@@ -162,7 +162,7 @@ impl Session {
                 entry: entry.clone(),
                 upstream_epoch,
                 region: self.registration.region.clone(),
-                replaces,
+                unreadable,
             };
             match self.leases.acquire(request).await {
                 Ok(Acquired::Granted(token)) => {

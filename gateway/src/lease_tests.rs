@@ -85,7 +85,7 @@ fn completion(key: LeaseKey, token: FencingToken) -> Completion {
         kind: ContentKind::Blob,
         sha1: None,
         children: Vec::new(),
-        replaces: None,
+        unreadable: None,
         copied: false,
         lists_children: true,
         group: None,

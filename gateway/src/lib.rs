@@ -31,6 +31,7 @@
 //! | `credential_alerts` | the audit record for an upstream that refuses its stored credentials |
 //! | `cleanup` | when cleanups run, their pauses, and what happens to a group over its quota of cache entries |
 //! | `warm_up` | downloads images before a client pulls them; fetches damaged content again |
+//! | `shared_content` | content that images of several upstreams name: each of them gets its own access |
 //! | `warm_up_schedule` | when the images that a registry keeps warm are downloaded, and by which gateway |
 //! | [`space`] | keeps the object store within its limit: when images are evicted, deletes what nothing needs, finds damage |
 //! | `stored_objects` | which stored objects this gateway reads, and how much space is left; when clients that read slowly lose their source |
@@ -130,6 +131,7 @@ mod resolve;
 pub mod seal;
 pub mod secret_parts;
 pub mod server;
+mod shared_content;
 mod single_flight;
 pub mod space;
 mod startup_tasks;

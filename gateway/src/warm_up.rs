@@ -227,6 +227,8 @@ impl WarmUp {
         // An image that is kept warm is in use, although no client may pull it for long.
         let (repository, reference) = (permit.repository().clone(), reference.clone());
         self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
+        // The image must not depend on the cache entries of another upstream.
+        let permit = &permit.registry().upstream(upstream).map_or_else(|| permit.clone(), |view| permit.at(view));
         let (mut blobs, mut seen) = (Vec::new(), HashSet::new());
         let mut add_blobs_of = |manifest: &[u8]| {
             let children = manifest::remote_blobs(manifest).into_iter().filter(|child| seen.insert(child.digest));
@@ -276,7 +278,8 @@ impl WarmUp {
         Ok(())
     }
 
-    async fn blob(
+    /// Downloads a blob unless it is stored. The replacement of an unreadable object needs no room.
+    pub(crate) async fn blob(
         &self,
         permit: &Permit,
         digest: &Digest,

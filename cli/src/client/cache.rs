@@ -30,6 +30,9 @@ pub(crate) enum Command {
         /// Only entries with this text in their path, such as library/alpine
         #[arg(long, value_name = "TEXT")]
         search: Option<String>,
+        /// List the reserved tags: they are no longer cached, and are not pulled from lower upstreams until they are deleted
+        #[arg(long)]
+        reserved: bool,
         /// Maximum number of entries
         #[arg(long, value_name = "NUMBER", default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
@@ -99,20 +102,7 @@ pub(super) async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)
         Command::Unused { days, group } => maintenance::unused(api, days, group.as_deref()).await?,
         Command::Gc { dry_run, keep } => maintenance::collect_garbage(api, dry_run, keep).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
-        Command::List { upstream, search, limit } => {
-            let upstream = number::<FullUpstream>(api, &upstream).await?;
-            let path = format!("{UPSTREAMS}/{upstream}/cache_entries");
-            let query: Vec<_> = search.iter().map(|search| ("search", search.as_str())).collect();
-            let action = format!("list the cache entries of upstream {upstream}");
-            let most = usize::try_from(limit).unwrap_or(usize::MAX);
-            let entries = api.list(action, &path, &query, most).await?;
-            let more = if entries.len() == most {
-                format!("\nThe list has the newest {limit} entries; --limit shows more.\n")
-            } else {
-                String::new()
-            };
-            CommandOutput::list(&COLUMNS, entries, "Nothing is cached.").and(&more)
-        }
+        Command::List { upstream, search, reserved, limit } => list(api, &upstream, search, reserved, limit).await?,
         Command::Delete { images } => {
             let (mut deleted, mut missing) = (Vec::new(), Vec::new());
             let mut ended = Ok(());
@@ -149,6 +139,36 @@ pub(super) async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)
         }
     });
     Ok(())
+}
+
+async fn list(
+    api: &Api,
+    name: &str,
+    search: Option<String>,
+    reserved: bool,
+    limit: u32,
+) -> Result<CommandOutput, ClientError> {
+    let upstream = number::<FullUpstream>(api, name).await?;
+    let path = format!("{UPSTREAMS}/{upstream}/cache_entries");
+    let action = format!("list the cache entries of upstream {upstream}");
+    let find = async |reserved: bool, most| -> Result<Received<Vec<CacheEntry>>, _> {
+        let mut query: Vec<_> = search.iter().map(|search| ("search", search.as_str())).collect();
+        query.extend(reserved.then_some(("reserved", "true")));
+        api.list(&action, &path, &query, most).await
+    };
+    let most = usize::try_from(limit).unwrap_or(usize::MAX);
+    let (entries, mut notes) = (find(reserved, most).await?, String::new());
+    if entries.len() == most {
+        let which = if reserved { "first" } else { "newest" };
+        notes = format!("\nThe list has the {which} {limit} entries; --limit shows more.\n");
+    }
+    if !reserved && let Some(first) = find(true, 1).await?.first() {
+        let tag = cell(first.relative_path.replace("/manifests/", ":"));
+        notes +=
+            &format!("\nTags that it delivered before are reserved for it, such as {tag}; --reserved lists them.\n");
+    }
+    let empty = if reserved { "No tag is reserved." } else { "Nothing is cached." };
+    Ok(CommandOutput::list(&COLUMNS, entries, empty).and(&notes))
 }
 
 /// Deletes an entry, or an image from the caches of all upstreams, or of those of the registry in its name. Adds the IDs of the
@@ -191,21 +211,26 @@ async fn entries(api: &Api, action: &str, image: &str) -> Result<Vec<String>, Cl
                 let (upstream, repository) = (UpstreamId(upstream), repository.clone());
                 entries.push(entry_id(&EntryRef { upstream, repository, reference: reference.clone() }));
             }
-            None => entries.extend(entries_of(api, action, upstream, &repository).await?),
+            None => {
+                for reserved in [false, true] {
+                    entries.extend(entries_of(api, action, upstream, &repository, reserved).await?);
+                }
+            }
         }
     }
     Ok(entries)
 }
 
-/// The IDs of all entries of a repository.
+/// The IDs of all entries of a repository, or of its reserved tags.
 async fn entries_of(
     api: &Api,
     action: &str,
     upstream: u64,
     repository: &RepositoryName,
+    reserved: bool,
 ) -> Result<Vec<String>, ClientError> {
     let path = format!("{UPSTREAMS}/{upstream}/cache_entries");
-    let query = [("search", &*format!("/{repository}/"))];
+    let query = [("search", &*format!("/{repository}/")), ("reserved", &*reserved.to_string())];
     let found: Received<Vec<CacheEntry>> = match api.list(action, &path, &query, usize::MAX).await {
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
         found => found?,

@@ -41,6 +41,13 @@ pub(super) fn text(explained: &Explanation) -> String {
     if !explained.upstreams.is_empty() {
         let _ = write!(text, "\n{}", rows(&UPSTREAMS, &explained.upstreams));
     }
+    for upstream in explained.upstreams.iter().filter(|upstream| upstream.reserved) {
+        let _ = writeln!(
+            text,
+            "\nThe tag is reserved for `{}`, which delivered it before. `roadstead cache delete` frees it for lower upstreams.",
+            cell(&upstream.name)
+        );
+    }
     if let Some(failure) = &explained.last_failure {
         let _ = writeln!(
             text,

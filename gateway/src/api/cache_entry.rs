@@ -48,6 +48,9 @@ pub struct CacheEntryQuery {
     /// Filter by `relative_path` (substring match). A leading slash is allowed.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX))]
     pub search: Option<String>,
+    /// List the reserved tags instead: those that the upstream delivered before its cache was purged, or its URL or user name
+    /// changed. No lower upstream is asked for them until their entries are deleted. GitLab does not have this parameter.
+    pub reserved: Option<bool>,
 }
 
 impl CacheEntry {

@@ -94,6 +94,9 @@ pub struct ExplainedUpstream {
     pub rule: Option<DecidingRule>,
     /// Whether the image is cached from it.
     pub cached: bool,
+    /// Whether it delivered the tag before its cache was purged or became void, so that no lower upstream is asked.
+    #[serde(default)]
+    pub reserved: bool,
     /// Whether it lacked the image when last asked.
     pub not_here: bool,
 }

@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::outcome::Changed;
 use roadstead_proto::rpc::{Connection, listen};
 use roadstead_proto::wire::pb::peer::v1::peer_server::PeerServer;
 use tokio::net::TcpListener;
@@ -209,11 +210,16 @@ impl Gateway {
         spawn(Box::pin(cleaner.run(stop.clone())));
         let (metadata_cache, lister) =
             (Arc::clone(&self.services.metadata_cache), Arc::clone(&self.services.puller.lister));
-        let forget = move |purged| {
+        let notify = move |changed| {
+            let purged = match changed {
+                Some(Changed::Tag(entry, row)) => return metadata_cache.tag_changed(entry, *row),
+                Some(Changed::Purged(entry)) => Some(entry.upstream),
+                _ => None,
+            };
             metadata_cache.forget();
             lister.forget(purged);
         };
-        spawn(Box::pin(Arc::clone(&self.services.snapshots).follow(forget, stop.clone())));
+        spawn(Box::pin(Arc::clone(&self.services.snapshots).follow(notify, stop.clone())));
         background_tasks
     }
 }

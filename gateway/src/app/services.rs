@@ -44,6 +44,7 @@ use crate::refused_sign_ins::RefusedSignIns;
 use crate::resolve::Resolver;
 use crate::seal::Keyring;
 use crate::server::ServerCertificate;
+use crate::shared_content::SharedContent;
 use crate::space::{Scrubber, SpaceManager};
 use crate::stored_objects::StoredObjects;
 use crate::telemetry::Telemetry;
@@ -320,6 +321,7 @@ impl Services {
             resolver,
             blobs,
             prefetcher,
+            shared: SharedContent::new(Arc::clone(&warm_up), Arc::clone(&clock)),
             usage,
             metrics,
             redirects: config.redirects.clone(),

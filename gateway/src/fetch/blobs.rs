@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::{ContentKind, Descriptor, ObjectKey};
+use roadstead_proto::domain::entry::{ContentKind, ObjectKey};
 use roadstead_proto::meta::MetaStore;
 use roadstead_storage::blob::{BlobStore, BlobStream, SignedUrl};
 use roadstead_storage::error::StorageError;
@@ -30,9 +30,9 @@ use super::fill::ReadLimit;
 use super::fill::priority::FillPriority;
 use super::fill::spool::SpoolSpace;
 use super::fills::{Fills, JoinedFill};
-use super::in_order::{InOrder, NamedBy};
+use super::in_order::{NamedBy, ask_in_order};
 use super::region::Regions;
-use super::source::{BlobBytes, BlobSource, BodyFailure, ByteOrigin, UnreadableObject};
+use super::source::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
 use super::target::BlobTarget;
 use crate::cache_status::CacheStatus;
 use crate::config::Timeouts;
@@ -103,135 +103,110 @@ impl Blobs {
         self.fills.drain();
     }
 
-    /// Finds a source for the bytes of a digest. `lost` is an object from an earlier call that could not be read.
+    /// Finds a source for the bytes of a digest, other than an object that could not be read.
     pub async fn find(
         &self,
         permit: &Permit,
         digest: &Digest,
-        lost: Option<UnreadableObject>,
+        unreadable: Option<ObjectKey>,
     ) -> Result<BlobSource, FetchError> {
-        let metadata = &self.metadata;
-        if lost.is_none() {
-            for view in &permit.registry().upstreams {
-                let cached = metadata.cached(view, permit.repository(), digest);
-                let source =
-                    cached.filter(is_blob).and_then(|content| BlobSource::stored(&self.objects, view, &content));
-                if let Some(source) = source {
-                    return Ok(source);
-                }
-            }
-        }
-        // Without metadata, stored bytes cannot be used, but the blob can still be downloaded.
-        let looked_up = match metadata.look_up(permit.registry(), permit.repository(), digest).await {
-            Ok(looked_up) => looked_up,
-            Err(error) => {
-                warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
-                DigestLookup::default()
-            }
+        let (metadata, repository) = (&self.metadata, permit.repository());
+        let in_memory = |view: &Arc<UpstreamView>| {
+            BlobSource::stored(&self.objects, view, &metadata.cached(view, repository, digest).filter(is_blob)?)
         };
-        let lost = lost.or(looked_up.damaged.map(|object| UnreadableObject { object }));
-        let mut blobs = looked_up.known.iter().filter(|(view, _)| !self.is_manifest(permit, view, digest, &looked_up));
-        if lost.is_none()
-            && let Some(source) = blobs.find_map(|(view, content)| BlobSource::stored(&self.objects, view, content))
+        if unreadable.is_none()
+            && let Some(source) = permit.registry().upstreams.iter().find_map(in_memory)
         {
             return Ok(source);
         }
-        self.find_upstream(permit, digest, lost, &looked_up).await
+        // Without metadata, stored bytes cannot be used, but the blob can still be downloaded.
+        let mut looked_up = metadata.look_up(permit.registry(), repository, digest).await.unwrap_or_else(|error| {
+            warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
+            DigestLookup::default()
+        });
+        looked_up.unreadable = unreadable.map(|object| object.token).or(looked_up.unreadable);
+        let looked_up = &looked_up;
+        if looked_up.unreadable.is_none()
+            && let Some((view, content)) = self.stored(permit, digest, looked_up)
+            && let Some(source) = BlobSource::stored(&self.objects, view, content)
+        {
+            return Ok(source);
+        }
+        let candidates = self.candidates(permit, digest, looked_up);
+        let found = ask_in_order(NamedBy::Digest, &candidates, |_, view| async move {
+            let (target, has_copy) = (self.target(permit, view, digest, looked_up), self.has_copy(view, looked_up));
+            if !has_copy && let Some(Ok(miss)) = metadata.failures.get(view, &target.request_key()) {
+                return Ok(UpstreamAnswer::NotHere(miss));
+            }
+            let answer = self.open_from(&target, has_copy, looked_up).await;
+            if let Ok(UpstreamAnswer::NotHere(miss)) = &answer {
+                debug!(upstream = %view.upstream.id, %digest, reason = miss.reason(), "an upstream does not have a blob");
+                metadata.failures.insert(view, target.request_key(), Ok(*miss));
+            }
+            answer
+        })
+        .await;
+        if let Err(FetchError::NotFound) = found {
+            metadata.note_missing(permit.registry(), repository, digest, ContentKind::Blob, self.clock.now());
+        }
+        found
+    }
+
+    /// The first upstream with access to the stored blob.
+    fn stored<'a>(
+        &self,
+        permit: &Permit,
+        digest: &Digest,
+        looked_up: &'a DigestLookup,
+    ) -> Option<&'a (Arc<UpstreamView>, AccessibleContent)> {
+        looked_up.known.iter().find(|(view, _)| !self.is_manifest(permit, view, digest, looked_up))
     }
 
     /// The upstreams to ask, in order. First those with content access to a copy in another region, because that copy
-    /// needs no upstream request. Then those whose manifests name the digest, then the others.
-    fn candidates(&self, permit: &Permit, digest: &Digest, looked_up: &DigestLookup) -> Vec<BlobTarget> {
-        let (registry, repository) = (permit.registry(), permit.repository());
-        let mut named = self.metadata.named(registry, repository, digest);
-        if named.is_empty() {
-            named.clone_from(&looked_up.named);
-        }
-        // If a descriptor declares the digest as a manifest, its size does not apply to a blob.
-        let size = |child: &Descriptor| (child.kind == ContentKind::Blob).then_some(child.size);
-        let with_access = looked_up.elsewhere.with_access.iter().filter(|_| self.may_copy(looked_up));
-        let with_access = with_access.map(|(view, access)| (Arc::clone(view), Some(access.size)));
-        let named = named.into_iter().map(|(view, child)| (view, size(&child)));
-        // An upstream with content access has delivered the blob before, and is asked again if the object was lost. All
-        // other upstreams follow in order: an upstream that names the digest comes first, but must not hide what
-        // another one has.
-        let known = looked_up.known.iter().map(|(view, content)| (Arc::clone(view), Some(content.access.size)));
-        let others = registry.upstreams.iter().map(|view| (Arc::clone(view), None));
-        let mut candidates: Vec<BlobTarget> = Vec::new();
-        for (view, size) in with_access.chain(named).chain(known).chain(others) {
-            if !candidates.iter().any(|candidate| candidate.view.upstream.id == view.upstream.id) {
-                let (repository, requester) = (repository.clone(), permit.requester());
-                candidates.push(BlobTarget { view, repository, digest: *digest, size, requester });
-            }
-        }
-        candidates.retain(|candidate| !self.is_manifest(permit, &candidate.view, digest, looked_up));
+    /// needs no upstream request.
+    fn candidates(&self, permit: &Permit, digest: &Digest, looked_up: &DigestLookup) -> Vec<Arc<UpstreamView>> {
+        let mut candidates = self.metadata.likely_first(permit.registry(), permit.repository(), digest, looked_up);
+        candidates.retain(|view| !self.is_manifest(permit, view, digest, looked_up));
+        candidates.sort_by_cached_key(|view| !self.has_copy(view, looked_up));
         candidates
+    }
+
+    fn target(
+        &self,
+        permit: &Permit,
+        view: &Arc<UpstreamView>,
+        digest: &Digest,
+        looked_up: &DigestLookup,
+    ) -> BlobTarget {
+        let (view, repository) = (Arc::clone(view), permit.repository().clone());
+        let stated = || self.metadata.descriptor(&view, &repository, digest).map(|child| child.size);
+        let size = looked_up.access(&view).map(|access| access.size).or_else(stated);
+        BlobTarget { view, repository, digest: *digest, size, requester: permit.requester() }
     }
 
     /// Whether an upstream has the digest as a manifest: as its own manifests declare it, else as it was delivered.
     fn is_manifest(&self, permit: &Permit, view: &UpstreamView, digest: &Digest, looked_up: &DigestLookup) -> bool {
         let (metadata, repository) = (&self.metadata, permit.repository());
-        let is_same = |other: &UpstreamView| other.upstream.id == view.upstream.id;
-        let named = metadata.named(permit.registry(), repository, digest);
-        let named = named.iter().chain(&looked_up.named).find(|(other, _)| is_same(other)).map(|(_, child)| child.kind);
-        let recorded = || looked_up.known.iter().find(|(other, _)| is_same(other)).map(|(_, known)| known.access.kind);
-        let elsewhere =
-            || looked_up.elsewhere.with_access.iter().find(|(other, _)| is_same(other)).map(|(_, access)| access.kind);
+        let named = metadata.descriptor(view, repository, digest).map(|child| child.kind);
         let delivered = || metadata.cached(view, repository, digest).map(|content| content.access.kind);
-        named.or_else(delivered).or_else(recorded).or_else(elsewhere) == Some(ContentKind::Manifest)
+        let recorded = || looked_up.access(view).map(|access| access.kind);
+        named.or_else(delivered).or_else(recorded) == Some(ContentKind::Manifest)
     }
 
-    /// Whether another region has a copy that may be read now.
-    fn may_copy(&self, looked_up: &DigestLookup) -> bool {
-        self.regions.may_have(&looked_up.elsewhere.copies)
-    }
-
-    async fn find_upstream(
-        &self,
-        permit: &Permit,
-        digest: &Digest,
-        lost: Option<UnreadableObject>,
-        looked_up: &DigestLookup,
-    ) -> Result<BlobSource, FetchError> {
-        let (failures, mut order) = (&self.metadata.failures, InOrder::new(NamedBy::Digest));
-        for target in self.candidates(permit, digest, looked_up) {
-            let BlobTarget { view, repository, .. } = &target;
-            let is_entitled =
-                looked_up.elsewhere.with_access.iter().any(|(other, _)| other.upstream.id == view.upstream.id);
-            let has_copy = is_entitled && self.may_copy(looked_up);
-            if !has_copy && failures.has_no_blob(view, repository, digest) {
-                continue;
-            }
-            let answer = self.open_from(&target, lost, has_copy, looked_up).await;
-            if let Ok(UpstreamAnswer::NotHere(not_here)) = &answer {
-                debug!(upstream = %view.upstream.id, %digest, reason = not_here.reason(), "an upstream does not have a blob");
-                failures.remember_no_blob(view, repository, digest, *not_here);
-            }
-            if let Some(found) = order.decide(view, answer) {
-                return found;
-            }
-        }
-        let error = order.end();
-        if let FetchError::NotFound = &error {
-            let named = self.metadata.named(permit.registry(), permit.repository(), digest);
-            let named = named.iter().chain(&looked_up.named).filter(|(_, child)| child.kind == ContentKind::Blob);
-            for (view, _) in named {
-                failures.remember_deleted_image(view, permit.repository(), self.clock.now());
-            }
-        }
-        Err(error)
+    /// Whether another region has a copy that an upstream may read now.
+    fn has_copy(&self, view: &UpstreamView, looked_up: &DigestLookup) -> bool {
+        looked_up.access(view).is_some() && self.regions.may_have(&looked_up.elsewhere.copies)
     }
 
     /// Opens a blob of one upstream: the stored bytes if the upstream confirms access to them, else a fill.
     async fn open_from(
         &self,
         target: &BlobTarget,
-        lost: Option<UnreadableObject>,
         has_copy: bool,
         looked_up: &DigestLookup,
     ) -> Result<UpstreamAnswer<BlobSource>, FetchError> {
         let view = &target.view;
-        if lost.is_none() && looked_up.may_share.contains(&view.upstream.id) {
+        if looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id) {
             match self.access.obtain(target, looked_up).await? {
                 UpstreamAnswer::Here(content) => {
                     if let Some(source) = content.and_then(|content| BlobSource::stored(&self.objects, view, &content))
@@ -244,7 +219,7 @@ impl Blobs {
             }
         }
         for _ in 0..JOIN_ATTEMPTS {
-            let others = OtherDownloads::replacing(lost.map(|lost| lost.object));
+            let others = OtherDownloads::replacing(looked_up.unreadable);
             let joined = self.fills.join_or_start(target, FillPriority::client(), others, has_copy)?;
             if let UpstreamAnswer::NotHere(not_here) = self.access.admit(target, looked_up, &joined.fill).await? {
                 return Ok(UpstreamAnswer::NotHere(not_here));
@@ -276,26 +251,21 @@ impl Blobs {
                 return Ok((Some(content.access.size), CacheStatus::Hit));
             }
         }
-        let looked_up = self.metadata.look_up(registry, repository, digest).await.unwrap_or_default();
-        let mut known = looked_up.known.iter();
-        if let Some((_, content)) = known.find(|(view, _)| !self.is_manifest(permit, view, digest, &looked_up)) {
+        let looked_up = &self.metadata.look_up(registry, repository, digest).await.unwrap_or_default();
+        if let Some((_, content)) = self.stored(permit, digest, looked_up) {
             return Ok((Some(content.access.size), CacheStatus::Hit));
         }
-        let mut order = InOrder::new(NamedBy::Digest);
-        for target in self.candidates(permit, digest, &looked_up) {
-            // HEAD must not report a blob that a GET has just failed to find.
-            if self.metadata.failures.has_no_blob(&target.view, repository, digest) {
-                continue;
+        let candidates = self.candidates(permit, digest, looked_up);
+        let size = ask_in_order(NamedBy::Digest, &candidates, |_, view| async move {
+            let target = self.target(permit, view, digest, looked_up);
+            match (self.metadata.failures.get(view, &target.request_key()), target.size) {
+                // HEAD must not report a blob that a GET has just failed to find.
+                (Some(Ok(miss)), _) => Ok(UpstreamAnswer::NotHere(miss)),
+                (_, Some(size)) => Ok(UpstreamAnswer::Here(Some(size))),
+                (_, None) => self.request_size(&target).await.map_err(|fault| upstream_fault(view, fault)),
             }
-            let answer = match target.size {
-                Some(size) => Ok(UpstreamAnswer::Here(Some(size))),
-                None => self.request_size(&target).await.map_err(|fault| upstream_fault(&target.view, fault)),
-            };
-            if let Some(size) = order.decide(&target.view, answer) {
-                return size.map(|size| (size, CacheStatus::Miss));
-            }
-        }
-        Err(order.end())
+        });
+        Ok((size.await?, CacheStatus::Miss))
     }
 
     /// Asks an upstream for the size of a blob.
@@ -317,18 +287,18 @@ impl Blobs {
     }
 
     /// Opens the bytes of `ranges` for a client, one range after the other. Stored bytes are returned once the first of them have
-    /// arrived. If the rest cannot be read from the store, it comes from another source.
+    /// arrived. What cannot be read from the store comes from another source. Returns the source of the first bytes too.
     pub async fn open(
         self: &Arc<Self>,
         permit: &OngoingPermit,
         source: BlobSource,
         ranges: Vec<Range<u64>>,
-    ) -> Result<BlobBytes, UnreadableObject> {
+    ) -> Result<(BlobSource, BlobBytes), FetchError> {
         ClientBody::open(self, permit, source, ranges).await
     }
 
-    /// Opens the bytes of `range`, from this source only.
-    pub(super) async fn read(&self, source: BlobSource, range: Range<u64>) -> Result<BlobBytes, UnreadableObject> {
+    /// Opens the bytes of `range`, from this source only. The error is the object that cannot be read.
+    pub(super) async fn read(&self, source: BlobSource, range: Range<u64>) -> Result<BlobBytes, ObjectKey> {
         match source.origin {
             ByteOrigin::Fill(fill, reader, promised) => Ok(fill
                 .stream(reader, range, ReadLimit::Released(promised))
@@ -340,7 +310,7 @@ impl Blobs {
                     let cause = &error as &dyn std::error::Error;
                     warn!(object = %location.key, error = cause, "a recorded object cannot be read");
                     mark_unreadable(&self.metadata, location.key, &error);
-                    Err(UnreadableObject { object: location.key.token })
+                    Err(location.key)
                 }
             },
         }

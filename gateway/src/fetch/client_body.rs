@@ -22,8 +22,9 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::blobs::Blobs;
+use super::error::FetchError;
 use super::fill::error::FillError;
-use super::source::{BlobBytes, BlobSource, BodyFailure, UnreadableObject};
+use super::source::{BlobBytes, BlobSource, BodyFailure};
 use crate::policy::OngoingPermit;
 use crate::stored_objects::{ClientRead, Patience};
 
@@ -50,14 +51,13 @@ impl ClientBody {
         permit: &OngoingPermit,
         source: BlobSource,
         ranges: Vec<Range<u64>>,
-    ) -> Result<BlobBytes, UnreadableObject> {
+    ) -> Result<(BlobSource, BlobBytes), FetchError> {
         let (digest, upstream, ranges) = (source.digest(), source.upstream, VecDeque::from(ranges));
-        let opened = OpenSource::open(blobs, source, &ranges).await?;
-        let source = Arc::new(ReleasableSource::new(opened));
-        blobs.objects().add_client(Arc::downgrade(&source) as _);
-        let (blobs, permit) = (Arc::clone(blobs), permit.clone());
-        let body = Self { blobs, permit, digest, ranges, source, upstream, has_failed: false };
-        Ok(unfold(body, |mut body| async move { body.next().await.map(|item| (item, body)) }).boxed())
+        let (blobs, permit, releasable) = (Arc::clone(blobs), permit.clone(), Arc::new(ReleasableSource::new()));
+        let mut body = Self { blobs, permit, digest, ranges, source: releasable, upstream, has_failed: false };
+        let source = body.continue_from(Some(source), None).await?;
+        body.blobs.objects().add_client(Arc::downgrade(&body.source) as _);
+        Ok((source, unfold(body, |mut body| async move { body.next().await.map(|item| (item, body)) }).boxed()))
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, BodyFailure>> {
@@ -91,30 +91,41 @@ impl ClientBody {
 
     /// Opens a source for the rest: the same one for the next range, or another one after a failure or a release.
     async fn reopen(&mut self, failure: Option<BodyFailure>) -> Result<(), BodyFailure> {
-        let permit = self.permit.current().ok_or(BodyFailure::AccessEnded)?.clone();
-        let (mut source, mut lost) = (self.source.take(), None);
+        let (mut source, mut unreadable) = (self.source.take(), None);
         if let Some(failure) = &failure {
             let object = source.take().and_then(|source| source.object()).filter(|_| !self.has_failed);
             let Some(object) = object else { return Err(failure.clone()) };
             warn!(%object, error = %failure, "a stored object cannot be read to its end: another source has the rest");
-            lost = Some(UnreadableObject { object: object.token });
+            unreadable = Some(object);
         }
-        let failure = failure.unwrap_or(BodyFailure::Fill(FillError::Abandoned));
+        let opened = self.continue_from(source, unreadable).await;
+        opened.map(drop).map_err(|_| failure.unwrap_or(BodyFailure::Fill(FillError::Abandoned)))
+    }
+
+    /// Opens `source`, or finds one. This is the only place that looks for a blob again because its object is unreadable.
+    async fn continue_from(
+        &mut self,
+        mut source: Option<BlobSource>,
+        mut unreadable: Option<ObjectKey>,
+    ) -> Result<BlobSource, FetchError> {
         loop {
-            self.has_failed |= lost.is_some();
+            self.has_failed |= unreadable.is_some();
             let found = match source.take() {
                 Some(source) => source,
-                None => self.blobs.find(&permit, &self.digest, lost).await.map_err(|_| failure.clone())?,
-            };
-            let upstream = found.upstream;
-            match OpenSource::open(&self.blobs, found, &self.ranges).await {
-                Ok(opened) => {
-                    self.upstream = upstream;
-                    self.source.set(opened);
-                    return Ok(());
+                None => {
+                    let permit = self.permit.current().ok_or(FetchError::Abandoned)?;
+                    // Boxed, because the search is large and nearly no body needs it.
+                    Box::pin(self.blobs.find(permit, &self.digest, unreadable)).await?
                 }
-                Err(_) if self.has_failed => return Err(failure),
-                Err(unreadable) => lost = Some(unreadable),
+            };
+            match OpenSource::open(&self.blobs, found.clone(), &self.ranges).await {
+                Ok(opened) => {
+                    self.upstream = found.upstream;
+                    self.source.set(opened);
+                    return Ok(found);
+                }
+                Err(_) if self.has_failed => return Err(FetchError::Abandoned),
+                Err(object) => unreadable = Some(object),
             }
         }
     }
@@ -132,7 +143,7 @@ struct OpenSource {
 
 impl OpenSource {
     /// Opens the first of `ranges`, with those that follow it closely.
-    async fn open(blobs: &Blobs, source: BlobSource, ranges: &VecDeque<Range<u64>>) -> Result<Self, UnreadableObject> {
+    async fn open(blobs: &Blobs, source: BlobSource, ranges: &VecDeque<Range<u64>>) -> Result<Self, ObjectKey> {
         let Range { start, end } = first_run(ranges);
         let bytes = blobs.read(source.clone(), start..end).await?;
         Ok(Self { source, bytes, at: start, piece: Bytes::new(), end })
@@ -192,8 +203,8 @@ struct SourceUse {
 }
 
 impl ReleasableSource {
-    fn new(source: OpenSource) -> Self {
-        let (source, now) = (Some(source), Instant::now());
+    fn new() -> Self {
+        let (source, now) = (None, Instant::now());
         Self(Mutex::new(SourceUse { source, read_at: now, is_awaited: false, read_bytes: 0, counted_from: now }))
     }
 

@@ -174,13 +174,13 @@ impl Fills {
         self: &Arc<Self>,
         target: &BlobTarget,
         size: u64,
-        replaces: Option<FencingToken>,
+        unreadable: Option<FencingToken>,
     ) -> Option<Arc<Fill>> {
         if self.running().contains_key(&key(target)) {
             return None;
         }
         // The reader is dropped at once, so that the spool never waits for it.
-        let others = OtherDownloads::replacing(replaces);
+        let others = OtherDownloads::replacing(unreadable);
         let joined = self.join_or_start(target, FillPriority::prefetch(size), others, false).ok()?;
         joined.is_first.then_some(joined.fill)
     }
@@ -264,7 +264,7 @@ impl Fills {
                         permit = Some(self.limits.lead(fill.requesters(), source).await);
                     }
                     fill.set_can_be_followed(Some(!matches!(coordination, Coordination::Uncoordinated)));
-                    self.leader.lead(fill, coordination, others.replaces, &mut intake).await
+                    self.leader.lead(fill, coordination, others.unreadable, &mut intake).await
                 }
                 Ok(Role::Follow(peer)) => {
                     // A follower must not block downloads that this gateway leads: the gateway it follows may be

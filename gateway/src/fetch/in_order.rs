@@ -3,11 +3,15 @@
 //! This rule keeps images apart that have the same name at several upstreams, so it is here alone. Which upstreams may have a
 //! name at all is decided before, in [`crate::policy`].
 
+use std::sync::Arc;
+
 use roadstead_proto::domain::upstream::OnError;
+use roadstead_proto::meta::MetaError;
+use tracing::warn;
 
 use super::error::FetchError;
 use crate::meta::snapshot::UpstreamView;
-use crate::upstream::error::UpstreamAnswer;
+use crate::upstream::error::{UpstreamAnswer, UpstreamMiss};
 
 /// What the requested content is named by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,47 +22,57 @@ pub(crate) enum NamedBy {
     Digest,
 }
 
-/// The answers of the upstreams that were asked so far, one after the other.
+/// Asks upstreams one after the other, until one has the content. `ask` also gets the position of the upstream, from 0.
 ///
 /// After "not here" the next one is asked. After a fault only if it must have the same content: because a digest names it, or
 /// because the operator says so (`on_error = "next"`). After a refusal none is asked, because the next one might serve what
 /// this one forbids.
-#[derive(Debug)]
-pub(crate) struct InOrder {
+pub(crate) async fn ask_in_order<'a, T, F>(
     named_by: NamedBy,
-    fault: Option<FetchError>,
-}
-
-impl InOrder {
-    pub(crate) fn new(named_by: NamedBy) -> Self {
-        Self { named_by, fault: None }
-    }
-
-    /// The result, if this answer ends the lookup. `None` if the next upstream is asked.
-    pub(crate) fn decide<T>(
-        &mut self,
-        view: &UpstreamView,
-        answer: Result<UpstreamAnswer<T>, FetchError>,
-    ) -> Option<Result<T, FetchError>> {
-        match answer {
-            Ok(UpstreamAnswer::Here(found)) => Some(Ok(found)),
-            Ok(UpstreamAnswer::NotHere(_)) => None,
-            Err(error) if error.is_fault() => {
-                if self.named_by == NamedBy::Tag && view.upstream.settings.on_error != OnError::Next {
-                    return Some(Err(error));
-                }
-                self.fault.get_or_insert(error);
-                None
+    upstreams: &'a [Arc<UpstreamView>],
+    mut ask: impl FnMut(usize, &'a Arc<UpstreamView>) -> F,
+) -> Result<T, FetchError>
+where
+    F: Future<Output = Result<UpstreamAnswer<T>, FetchError>>,
+{
+    let mut skipped = None;
+    for (position, view) in upstreams.iter().enumerate() {
+        match ask(position, view).await {
+            Ok(UpstreamAnswer::Here(found)) => return Ok(found),
+            Ok(UpstreamAnswer::NotHere(_)) => {}
+            Err(error) if error.is_fault() && (named_by == NamedBy::Digest || may_be_skipped(view)) => {
+                skipped.get_or_insert(error);
             }
-            // The earlier fault may be the reason why the content was not found.
-            Err(FetchError::Withdrawn { .. }) if self.fault.is_some() => Some(Err(self.end())),
-            Err(error) => Some(Err(error)),
+            // The skipped fault may be the reason why the content was not found.
+            Err(error @ FetchError::Withdrawn { .. }) => return Err(skipped.unwrap_or(error)),
+            Err(error) => return Err(error),
         }
     }
+    Err(skipped.unwrap_or(FetchError::NotFound))
+}
 
-    /// Why none of the upstreams had the content.
-    pub(crate) fn end(&mut self) -> FetchError {
-        self.fault.take().unwrap_or(FetchError::NotFound)
+/// Whether the upstreams after this one have the same images under the same tags.
+pub(crate) fn may_be_skipped(view: &UpstreamView) -> bool {
+    view.upstream.settings.on_error == OnError::Next
+}
+
+/// The answer of an upstream that does not have a name now. If it has delivered the name before, or that is unknown, the lookup
+/// ends: another image could take over the name.
+pub(crate) async fn unless_delivered<T>(
+    upstreams: &[Arc<UpstreamView>],
+    position: usize,
+    miss: UpstreamMiss,
+    has_delivered: impl Future<Output = Result<bool, MetaError>>,
+) -> Result<UpstreamAnswer<T>, FetchError> {
+    let [view, _, ..] = &upstreams[position..] else { return Ok(UpstreamAnswer::NotHere(miss)) };
+    let upstream = view.upstream.settings.name.clone();
+    match has_delivered.await {
+        Ok(false) => Ok(UpstreamAnswer::NotHere(miss)),
+        Ok(true) => Err(FetchError::Withdrawn { upstream }),
+        Err(error) => {
+            warn!(%error, upstream, "cannot check whether an upstream has delivered a name; the next ones are not asked");
+            Err(FetchError::Unconfirmed { upstream })
+        }
     }
 }
 
@@ -71,7 +85,7 @@ mod tests {
 
     use super::*;
     use crate::meta::snapshot::UpstreamCredentials;
-    use crate::upstream::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
+    use crate::upstream::error::{UpstreamDenial, UpstreamFault};
 
     fn view(on_error: OnError) -> UpstreamView {
         let upstream = Upstream {
@@ -95,11 +109,17 @@ mod tests {
             upstream(UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message })))
         };
         let withdrawn = || FetchError::Withdrawn { upstream: "a".to_owned() };
-        let asks_next = |named_by, on_error, answer: Result<UpstreamAnswer<()>, FetchError>| {
-            InOrder::new(named_by).decide(&view(on_error), answer).is_none()
+        let look_up = |named_by, on_error, answers: [Result<UpstreamAnswer<&'static str>, FetchError>; 2]| {
+            let upstreams = [on_error, OnError::Stop].map(|on_error| Arc::new(view(on_error)));
+            let lookup =
+                ask_in_order(named_by, &upstreams, |position, _| std::future::ready(answers[position].clone()));
+            futures::FutureExt::now_or_never(lookup).unwrap()
+        };
+        let asks_next = |named_by, on_error, answer| {
+            matches!(look_up(named_by, on_error, [answer, Ok(UpstreamAnswer::Here("second"))]), Ok("second"))
         };
         for (answer, by_tag, by_tag_with_next, by_digest) in [
-            (Ok(UpstreamAnswer::Here(())), false, false, false),
+            (Ok(UpstreamAnswer::Here("first")), false, false, false),
             (Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)), true, true, true),
             (Err(fault()), false, true, true),
             (Err(refusal()), false, false, false),
@@ -111,11 +131,11 @@ mod tests {
                     .map(|(named_by, on_error)| asks_next(named_by, on_error, answer.clone()));
             assert_eq!(asked, [by_tag, by_tag_with_next, by_digest], "{answer:?}");
         }
-        let mut order = InOrder::new(NamedBy::Digest);
-        assert!(order.decide::<()>(&view(OnError::Stop), Err(fault())).is_none());
-        assert!(
-            order.decide::<()>(&view(OnError::Stop), Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))).is_none()
+        let missing = look_up(
+            NamedBy::Digest,
+            OnError::Stop,
+            [Err(fault()), Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))],
         );
-        assert!(matches!(order.end(), FetchError::Upstream { .. }), "the content may be where the fault was");
+        assert!(matches!(missing, Err(FetchError::Upstream { .. })), "the content may be where the fault was");
     }
 }

@@ -59,18 +59,18 @@ enum Interruption {
 }
 
 impl Leader {
-    /// Downloads the missing bytes, stores the blob and records it. `replaces` is the missing or damaged object that it
+    /// Downloads the missing bytes, stores the blob and records it. `unreadable` is the object that it
     /// replaces. Continues if another role has to be found for the missing bytes.
     pub(super) async fn lead(
         &self,
         fill: &Fill,
         coordination: Coordination,
-        replaces: Option<FencingToken>,
+        unreadable: Option<FencingToken>,
         intake: &mut Intake<'_>,
     ) -> ControlFlow<()> {
         let metrics = self.client.metrics();
         let group = fill.target().requester.group;
-        let mut reservation = self.objects.reserve(group, fill.target().size, replaces.is_some());
+        let mut reservation = self.objects.reserve(group, fill.target().size, unreadable.is_some());
         if reservation.is_none() && fill.priority().is_prefetch() {
             fill.fail(FillError::Spool(SpoolError::Unread));
             return ControlFlow::Break(());
@@ -100,7 +100,7 @@ impl Leader {
             let upload = (object.filter(|_| !intake.is_staged()), reservation.as_mut());
             let downloaded;
             (downloaded, is_uploaded) =
-                self.download_and_upload(fill, (&coordination, replaces), body, intake, &mut budget, upload).await;
+                self.download_and_upload(fill, (&coordination, unreadable), body, intake, &mut budget, upload).await;
             match downloaded {
                 Ok(()) => {}
                 Err(Interruption::Failed(failure)) => {
@@ -132,7 +132,7 @@ impl Leader {
         let is_stored = is_uploaded || self.store(fill, object, content).await;
         running.ended(if is_stored { "stored" } else { "not_stored" });
         if let Some(object) = object.filter(|_| is_stored) {
-            self.record(fill, coordination, object, size, replaces).await;
+            self.record(fill, coordination, object, size, unreadable).await;
         }
         ControlFlow::Break(())
     }
@@ -206,7 +206,7 @@ impl Leader {
     async fn download_and_upload(
         &self,
         fill: &Fill,
-        (coordination, replaces): (&Coordination, Option<FencingToken>),
+        (coordination, unreadable): (&Coordination, Option<FencingToken>),
         body: BlobBody,
         intake: &mut Intake<'_>,
         budget: &mut RetryBudget,
@@ -246,7 +246,7 @@ impl Leader {
         let downloading = async {
             tokio::select! {
                 downloaded = downloading => downloaded,
-                never = self.coordinator.acquire_later(fill, coordination, replaces) => match never {},
+                never = self.coordinator.acquire_later(fill, coordination, unreadable) => match never {},
                 never = reserve_received(fill, growing, &interrupted) => match never {},
             }
         };
@@ -306,7 +306,7 @@ impl Leader {
         coordination: Coordination,
         object: ObjectKey,
         size: u64,
-        replaces: Option<FencingToken>,
+        unreadable: Option<FencingToken>,
     ) {
         let (target, copied) = (fill.target(), fill.copied());
         let content = DeliveredContent {
@@ -320,7 +320,7 @@ impl Leader {
             // it from the stored object.
             sha1: None,
             children: Vec::new(),
-            replaces,
+            unreadable,
             copied: copied.is_some(),
             group: target.requester.group,
             is_prefetched: fill.priority().is_prefetch(),

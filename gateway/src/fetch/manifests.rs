@@ -21,8 +21,8 @@ use tracing::warn;
 
 use super::FetchContext;
 use super::error::{FetchError, upstream_fault};
-use super::record::Recorder;
 use super::record::content::DeliveredContent;
+use super::record::{Recorder, UnstoredManifest};
 use super::region::Regions;
 use crate::cache::Cache;
 use crate::content_headers::ContentHeaders;
@@ -31,11 +31,12 @@ use crate::manifest;
 use crate::meta::configuration_watch::Snapshots;
 use crate::meta::snapshot::UpstreamView;
 use crate::metadata_cache::{AccessibleContent, MetadataCache};
+use crate::policy::Permit;
 use crate::upstream::UpstreamClient;
 use crate::upstream::circuit_breakers::Circuit;
 use crate::upstream::deadline::Deadline;
 use crate::upstream::error::UpstreamAnswer;
-use crate::upstream::manifest_requests::{self, FetchedManifest};
+use crate::upstream::manifest_requests::{self, FetchedManifest, ManifestHead};
 
 /// A manifest, byte for byte as the upstream sent it.
 #[derive(Debug, Clone)]
@@ -95,19 +96,6 @@ impl std::fmt::Debug for Manifests {
     }
 }
 
-/// How a request for a manifest is coordinated with other gateways.
-#[derive(Debug)]
-pub(crate) enum ManifestCoordination {
-    /// This gateway holds the lease.
-    Leased(HeldLease),
-    /// The metadata is unavailable: ask the upstream, and record the result later.
-    Unrecorded,
-    /// This gateway holds the lease after another one has finished. The recorded result may suffice.
-    LeasedAfterWait(HeldLease),
-    /// The manifest is stored and content access is recorded.
-    Stored(AccessibleContent),
-}
-
 /// Bytes of memory that a cached manifest uses besides its content.
 const CACHE_OVERHEAD: u32 = 600;
 
@@ -123,9 +111,29 @@ impl Manifests {
         Self { client, store, regions, metadata, session, snapshots, recorder, clock, random, memory }
     }
 
+    /// A manifest that was cached from an upstream: from memory, the store or another region. `None` if there is none, or it
+    /// cannot be read. The caller then asks the upstream.
+    pub async fn cached(&self, permit: &Permit, view: &Arc<UpstreamView>, digest: &Digest) -> Option<Manifest> {
+        let (metadata, repository) = (&self.metadata, permit.repository());
+        let content = match metadata.cached(view, repository, digest) {
+            Some(content) => Some(content),
+            None => metadata.look_up_at(view, repository, digest, Consistency::Local).await.ok()?,
+        };
+        match content {
+            Some(content) => self.load(view, repository, digest, &content).await,
+            None => self.copy(permit.group(), view, repository, digest).await,
+        }
+    }
+
     /// Loads a manifest for which content access is recorded: from memory, else from object storage, where its digest
-    /// is verified. `None` if it cannot be read. The caller then asks the upstream.
-    pub async fn load(&self, digest: &Digest, known: &AccessibleContent) -> Option<Manifest> {
+    /// is verified.
+    pub async fn load(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        digest: &Digest,
+        known: &AccessibleContent,
+    ) -> Option<Manifest> {
         if let Some(manifest) = self.in_memory(digest, known) {
             return Some(manifest);
         }
@@ -133,6 +141,7 @@ impl Manifests {
             return None;
         }
         let bytes = self.load_stored(digest, known).await?;
+        self.metadata.insert_children(view, repository, &manifest::children(&bytes));
         Some(self.keep(*digest, &known.access.media_type, bytes, false))
     }
 
@@ -228,7 +237,7 @@ impl Manifests {
             kind: access.kind,
             sha1: access.sha1,
             children,
-            replaces: None,
+            unreadable: None,
             copied: true,
             group,
             is_prefetched: false,
@@ -238,89 +247,110 @@ impl Manifests {
         Some(manifest)
     }
 
-    /// Waits until this gateway may ask an upstream about an entry. Fails at once if the circuit breaker of the
-    /// upstream is open.
-    pub(crate) async fn coordinate(
-        &self,
-        view: &UpstreamView,
-        entry: &EntryRef,
-        deadline: &Deadline,
-    ) -> Result<ManifestCoordination, FetchError> {
+    /// Waits until no other gateway asks an upstream for a reference. Fails at once if its circuit breaker is open.
+    pub(crate) async fn request<'a>(
+        &'a self,
+        permit: &Permit,
+        view: &'a Arc<UpstreamView>,
+        reference: Reference,
+        deadline: &'a Deadline,
+    ) -> Result<ManifestRequest<'a>, FetchError> {
         if let Some(fault) = self.client.open_fault(view, Circuit::Manifests) {
             return Err(upstream_fault(view, fault));
         }
-        if self.session.is_unavailable() {
-            return Ok(ManifestCoordination::Unrecorded);
-        }
-        let mut waited = false;
-        // The metadata must not offer an object again that could not be loaded.
-        let mut distrusts = self.unreadable(view, entry).await;
-        loop {
-            let key = LeaseKey::Manifest(entry.clone());
-            match self.session.acquire(key, entry.clone(), view.upstream.epoch, distrusts).await {
-                Ok(LeaseResponse::Held(held)) if waited => return Ok(ManifestCoordination::LeasedAfterWait(held)),
-                Ok(LeaseResponse::Held(held)) => return Ok(ManifestCoordination::Leased(held)),
-                Ok(LeaseResponse::Stored(stored)) => {
-                    let (location, access) = *stored;
-                    let content = AccessibleContent { access, location: Some(location) };
-                    // A purge clears the rows in memory, so this one was not known to name an unreadable object.
-                    if let Some(digest) = entry.reference.digest()
-                        && distrusts != Some(location.key.token)
-                        && self.metadata.is_unreadable(&location.key)
-                    {
-                        self.metadata.insert(view, &entry.repository, digest, content);
-                        distrusts = Some(location.key.token);
-                        continue;
+        let entry = entry_of(view, permit.repository(), reference);
+        let (key, mut lease, mut stored, mut unreadable) = (LeaseKey::Manifest(entry.clone()), None, None, None);
+        while lease.is_none() && stored.is_none() && !self.session.is_unavailable() {
+            match self.session.acquire(key.clone(), entry.clone(), view.upstream.epoch, unreadable).await {
+                Ok(LeaseResponse::Held(held)) => lease = Some(held),
+                Ok(LeaseResponse::Stored(found)) => {
+                    let (object, content) =
+                        (found.0.key, AccessibleContent { access: found.1, location: Some(found.0) });
+                    self.metadata.insert(view, &entry.repository, &object.digest, content.clone());
+                    if !self.metadata.is_unreadable(&object) {
+                        stored = self.load(view, &entry.repository, &object.digest, &content).await;
                     }
-                    return Ok(ManifestCoordination::Stored(content));
+                    // If it was not loaded, the next lease is for its replacement.
+                    if unreadable.replace(object.token).is_some() {
+                        break;
+                    }
                 }
                 Ok(LeaseResponse::HeldElsewhere(_)) if deadline.remaining().is_zero() => {
                     return Err(FetchError::Elsewhere);
                 }
                 Ok(LeaseResponse::HeldElsewhere(holder)) => {
-                    waited = true;
-                    self.session.ended(&LeaseKey::Manifest(entry.clone()), &holder, deadline.remaining()).await;
+                    self.session.ended(&key, &holder, deadline.remaining()).await;
                 }
                 Err(error) => {
                     warn!(%error, "no lease: asking the upstream, and recording later");
-                    return Ok(ManifestCoordination::Unrecorded);
+                    break;
                 }
             }
         }
+        Ok(ManifestRequest { manifests: self, group: permit.group(), view, entry, deadline, lease, stored })
+    }
+}
+
+/// The turn of this gateway to ask an upstream for one reference. It ends when the answer is recorded, or when this is dropped.
+pub(crate) struct ManifestRequest<'a> {
+    manifests: &'a Manifests,
+    group: GroupId,
+    view: &'a Arc<UpstreamView>,
+    entry: EntryRef,
+    deadline: &'a Deadline,
+    /// `None` if the metadata is unavailable. The answer is then recorded later.
+    lease: Option<HeldLease>,
+    /// The manifest of a digest, if another gateway has stored it meanwhile.
+    stored: Option<Manifest>,
+}
+
+impl ManifestRequest<'_> {
+    /// Whether other gateways wait for this request, and have recorded the answers to theirs.
+    pub(crate) fn is_coordinated(&self) -> bool {
+        self.lease.is_some()
     }
 
-    async fn unreadable(&self, view: &UpstreamView, entry: &EntryRef) -> Option<FencingToken> {
-        let digest = entry.reference.digest()?;
-        self.metadata.recorded_object(view, &entry.repository, digest).map(|object| object.token)
+    pub(crate) async fn head(&self) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
+        let Self { manifests, view, entry, deadline, .. } = self;
+        let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);
+        answer.await.map_err(|fault| upstream_fault(view, fault))
     }
 
-    /// Gets a manifest from an upstream. The manifest is usable at once. Storing and recording run in the background
-    /// and take the lease out of `held`. The lease stays with the caller if there is nothing to record.
-    pub(crate) async fn fetch(
-        &self,
-        group: GroupId,
-        view: &Arc<UpstreamView>,
-        entry: &EntryRef,
-        held: &mut Option<HeldLease>,
+    /// Records an answer for a tag that came without a new manifest.
+    pub(crate) fn record(&mut self, verdict: TagVerdict) {
+        let (Manifests { recorder, snapshots, .. }, entry) =
+            (self.manifests, (self.entry.clone(), self.view.upstream.epoch));
+        recorder.confirm_tag(self.lease.take(), entry, verdict, snapshots.applied_revision());
+    }
+
+    /// Gets the manifest, which is usable at once. It is stored and recorded in the background, with the `verdict` for its tag.
+    /// `supersedes` says whether other gateways may serve another image under the tag until then.
+    pub(crate) async fn get(
+        &mut self,
         verdict: impl FnOnce(&FetchedManifest) -> Option<TagVerdict>,
-        deadline: &Deadline,
+        supersedes: bool,
     ) -> Result<UpstreamAnswer<Manifest>, FetchError> {
-        let generation = self.metadata.generation();
-        let answer = manifest_requests::get(&self.client, view, &entry.repository, &entry.reference, deadline).await;
+        if let Some(stored) = self.stored.take() {
+            return Ok(UpstreamAnswer::Here(stored));
+        }
+        let Self { manifests, group, view, ref entry, deadline, ref mut lease, .. } = *self;
+        let Manifests { client, metadata, recorder, snapshots, clock, random, .. } = manifests;
+        let generation = metadata.generation();
+        let answer = manifest_requests::get(client, view, &entry.repository, &entry.reference, deadline).await;
         let fetched = match answer.map_err(|fault| upstream_fault(view, fault))? {
             UpstreamAnswer::Here(fetched) => fetched,
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };
         // The time of the answer, not of the later recording.
-        let tag = verdict(&fetched).map(|verdict| (verdict, self.clock.now()));
+        let tag = verdict(&fetched).map(|verdict| (verdict, clock.now()));
         let content = DeliveredContent {
             entry: entry.clone(),
             upstream_epoch: view.upstream.epoch,
             object: ObjectKey {
                 digest: fetched.digest,
-                token: match held {
-                    Some(held) => held.token,
-                    None => FencingToken::provisional((self.random)()),
+                token: match lease {
+                    Some(lease) => lease.token,
+                    None => FencingToken::provisional(random()),
                 },
             },
             size: fetched.bytes.len() as u64,
@@ -328,30 +358,25 @@ impl Manifests {
             kind: ContentKind::Manifest,
             sha1: Some(sha1::Sha1::digest(&fetched.bytes).into()),
             children: manifest::children(&fetched.bytes),
-            replaces: self.unreadable(view, &digest_entry(entry, fetched.digest)).await,
+            unreadable: metadata.recorded_object(view, &entry.repository, &fetched.digest).map(|object| object.token),
             copied: false,
             group,
             is_prefetched: false,
-            began: held.as_ref().map_or(self.snapshots.applied_revision(), |held| Revision(held.token.0)),
+            began: lease.as_ref().map_or(snapshots.applied_revision(), |lease| Revision(lease.token.0)),
         };
-        let (metadata, repository) = (&self.metadata, &entry.repository);
-        let accessible = AccessibleContent { access: content.access(self.clock.now()), location: None };
-        let manifest = self.keep(fetched.digest, &fetched.media_type, fetched.bytes.clone(), true);
+        let repository = &entry.repository;
+        let accessible = AccessibleContent { access: content.access(clock.now()), location: None };
+        let manifest = manifests.keep(fetched.digest, &fetched.media_type, fetched.bytes.clone(), true);
         metadata.insert_children(view, repository, &content.children);
         metadata.insert_if_current(generation, view, repository, &fetched.digest, accessible);
-        self.recorder.store_manifest((Arc::clone(view), generation), held.take(), content, fetched.bytes, tag);
+        recorder.store_manifest(
+            (Arc::clone(view), generation),
+            lease.take(),
+            UnstoredManifest { content, bytes: fetched.bytes, tag },
+            supersedes,
+        );
         Ok(UpstreamAnswer::Here(manifest))
     }
-
-    /// Records the upstream's answer for a tag whose content is already known. If the metadata is unavailable, the
-    /// answer is recorded later.
-    pub(crate) fn confirm(&self, view: &UpstreamView, entry: EntryRef, held: Option<HeldLease>, verdict: TagVerdict) {
-        self.recorder.confirm_tag(held, (entry, view.upstream.epoch), verdict, self.snapshots.applied_revision());
-    }
-}
-
-pub(crate) fn digest_entry(entry: &EntryRef, digest: Digest) -> EntryRef {
-    EntryRef { upstream: entry.upstream, repository: entry.repository.clone(), reference: Reference::Digest(digest) }
 }
 
 /// The cache entry of a reference at an upstream.

@@ -42,7 +42,7 @@ const REGION_AWAY: Duration = Duration::from_secs(10);
 pub struct Regions {
     others: BTreeMap<RegionId, Arc<OtherRegion>>,
     /// Copies found missing or damaged. The gateways of their region replace them under another key.
-    lost: Cache<ObjectKey, ()>,
+    unreadable: Cache<ObjectKey, ()>,
     times: RegionTimeouts,
     metrics: Metrics,
 }
@@ -107,8 +107,8 @@ impl Regions {
         let other = |(region, store): (RegionId, _)| {
             (region.clone(), Arc::new(OtherRegion { region, store, away_until: Mutex::default() }))
         };
-        let lost = Cache::new(limits::TOKENS_IN_MEMORY);
-        Self { others: stores.into_iter().map(other).collect(), lost, times: RegionTimeouts::default(), metrics }
+        let unreadable = Cache::new(limits::TOKENS_IN_MEMORY);
+        Self { others: stores.into_iter().map(other).collect(), unreadable, times: RegionTimeouts::default(), metrics }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -123,7 +123,7 @@ impl Regions {
 
     fn readable(&self, region: &RegionId, location: &BlobLocation, now: Instant) -> Option<&Arc<OtherRegion>> {
         let other = self.others.get(region)?;
-        (!other.is_unavailable(now) && !self.lost.contains_key(&location.key)).then_some(other)
+        (!other.is_unavailable(now) && !self.unreadable.contains_key(&location.key)).then_some(other)
     }
 
     /// Opens the first readable copy at `offset` and waits for its first bytes. `None` if no copy opens in time. The
@@ -169,7 +169,7 @@ impl Regions {
         if is_of_the_object {
             info!(object = %location.key, %why, "another region has no copy after all");
             self.metrics.copied(&other.region, "lost");
-            self.lost.insert(location.key, ());
+            self.unreadable.insert(location.key, ());
         } else {
             warn!(region = %other.region, %why, pause = ?self.times.away, "another region is away");
             self.metrics.copied(&other.region, "away");

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{BlobLocation, ObjectKey};
-use roadstead_proto::domain::epoch::FencingToken;
 use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_storage::error::StorageError;
 
@@ -67,13 +66,6 @@ pub(super) enum ByteOrigin {
     Stored(BlobLocation, Arc<StoredRead>),
     /// A running download, this client's reader, and the size that the client was promised.
     Fill(Arc<Fill>, Arc<SpoolReader>, Option<u64>),
-}
-
-/// A recorded object that could not be read. The next attempt replaces it.
-#[derive(Debug, Clone, Copy)]
-pub struct UnreadableObject {
-    /// Identifies the object by its fencing token.
-    pub object: FencingToken,
 }
 
 impl BlobSource {

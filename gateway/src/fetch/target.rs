@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::EntryRef;
+use roadstead_proto::domain::entry::{ContentKind, EntryRef};
 use roadstead_proto::domain::image::{Reference, RepositoryName};
 use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::upstream::{Base, SourceId};
@@ -11,6 +11,7 @@ use roadstead_proto::domain::upstream::{Base, SourceId};
 use crate::concurrency::Requester;
 use crate::loop_detection;
 use crate::meta::snapshot::UpstreamView;
+use crate::metadata_cache::RequestKey;
 
 /// A blob of a repository at an upstream.
 #[derive(Debug, Clone)]
@@ -41,6 +42,10 @@ impl BlobTarget {
             repository: self.repository.clone(),
             reference: Reference::Digest(self.digest),
         }
+    }
+
+    pub(super) fn request_key(&self) -> RequestKey {
+        RequestKey { entry: self.entry(), kind: ContentKind::Blob, is_named: self.size.is_some() }
     }
 
     /// The source of the download that the current request joins or starts. Running downloads and their leases are shared by source and

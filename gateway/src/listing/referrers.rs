@@ -98,18 +98,16 @@ impl Lister {
     async fn subject_first(&self, permit: &Permit, subject: &Digest) -> (Vec<Arc<UpstreamView>>, bool) {
         let (registry, repository) = (permit.registry(), permit.repository());
         let looked_up = self.metadata.look_up(registry, repository, subject).await.unwrap_or_default();
-        let mut source =
-            looked_up.known.first().map(|(view, _)| view).or(looked_up.named.first().map(|(view, _)| view)).cloned();
-        for view in &registry.upstreams {
+        let rank = |view: &Arc<UpstreamView>| {
             // Recently fetched content may not be recorded in the metadata yet.
-            if source.is_none() && self.metadata.cached(view, repository, subject).is_some() {
-                source = Some(Arc::clone(view));
-            }
-        }
-        let others =
-            registry.upstreams.iter().filter(|view| source.as_ref().is_none_or(|source| !Arc::ptr_eq(source, view)));
-        let is_source_known = source.is_some();
-        (source.iter().chain(others).cloned().collect(), is_source_known)
+            let has_delivered =
+                looked_up.access(view).is_some() || self.metadata.cached(view, repository, subject).is_some();
+            (!has_delivered, !has_delivered && self.metadata.descriptor(view, repository, subject).is_none())
+        };
+        let mut upstreams = registry.upstreams.clone();
+        upstreams.sort_by_cached_key(rank);
+        let is_source_known = upstreams.first().is_some_and(|view| rank(view) != (true, true));
+        (upstreams, is_source_known)
     }
 
     /// The indexes in which one upstream lists referrers.

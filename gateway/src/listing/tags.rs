@@ -7,7 +7,7 @@ use roadstead_proto::domain::image::Tag;
 use super::Lister;
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::in_order::{InOrder, NamedBy};
+use crate::fetch::in_order::{NamedBy, ask_in_order, unless_delivered};
 use crate::policy::Permit;
 use crate::upstream::error::UpstreamAnswer;
 use crate::upstream::listing;
@@ -34,37 +34,21 @@ impl Lister {
     /// name different images.
     pub async fn tags(&self, permit: &Permit) -> Result<TagsList, FetchError> {
         let (repository, upstreams) = (permit.repository(), &permit.registry().upstreams);
-        let mut order = InOrder::new(NamedBy::Tag);
-        for view in upstreams {
-            let is_last = upstreams.last().is_some_and(|last| Arc::ptr_eq(last, view));
-            let client = Arc::clone(&self.client);
-            let (source, name) = (Arc::clone(view), repository.clone());
-            let metadata_cache = Arc::clone(&self.metadata);
+        ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
+            let (client, source, name) = (Arc::clone(&self.client), Arc::clone(view), repository.clone());
             let fetch = move |deadline| async move {
-                match listing::tags(&client, &source, &name, &deadline).await {
-                    Ok(UpstreamAnswer::Here(tags)) => Ok(UpstreamAnswer::Here(sorted(tags))),
-                    // As for single tags, another image's tags must not replace those of this one.
-                    Ok(UpstreamAnswer::NotHere(not_here)) if is_last => Ok(UpstreamAnswer::NotHere(not_here)),
-                    Ok(UpstreamAnswer::NotHere(not_here)) => {
-                        let upstream = source.upstream.settings.name.clone();
-                        match metadata_cache.has_delivered_from(&source, &name).await {
-                            Ok(false) => Ok(UpstreamAnswer::NotHere(not_here)),
-                            Ok(true) => Err(FetchError::Withdrawn { upstream }),
-                            Err(_) => Err(FetchError::Unconfirmed { upstream }),
-                        }
-                    }
-                    Err(fault) => Err(upstream_fault(&source, fault)),
+                let answer = listing::tags(&client, &source, &name, &deadline).await;
+                Ok(answer.map_err(|fault| upstream_fault(&source, fault))?.map(sorted))
+            };
+            match self.tags.of(permit, view, (), fetch).await? {
+                (UpstreamAnswer::Here(tags), status) => Ok(UpstreamAnswer::Here(TagsList { tags, status })),
+                (UpstreamAnswer::NotHere(miss), _) => {
+                    unless_delivered(upstreams, position, miss, self.metadata.has_delivered_from(view, repository))
+                        .await
                 }
-            };
-            let (answer, status) = match self.tags.of(permit, view, (), fetch).await {
-                Ok((answer, status)) => (Ok(answer), status),
-                Err(error) => (Err(error), CacheStatus::Miss),
-            };
-            if let Some(found) = order.decide(view, answer) {
-                return found.map(|tags| TagsList { tags, status });
             }
-        }
-        Err(order.end())
+        })
+        .await
     }
 }
 

@@ -191,11 +191,9 @@ pub(super) async fn amend(
 ) -> Result<(Upstream, Configuration), ApiError> {
     let mut tries = 1;
     loop {
-        let command = Command::UpdateUpstream {
-            id: upstream.id,
-            settings: settings(&upstream)?,
-            if_updated_at: Some(upstream.updated_at),
-        };
+        let mut settings = settings(&upstream)?;
+        settings.note_rotation(&upstream.settings, call.manage.clock.now());
+        let command = Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: Some(upstream.updated_at) };
         match call.change(command).await {
             Ok((_, configuration)) => return Ok((call.upstream(&configuration, upstream.id.0)?, configuration)),
             Err(ApiError::Changed) if tries < CHANGE_TRIES_MAX => {

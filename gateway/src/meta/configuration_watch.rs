@@ -9,7 +9,6 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::outcome::{Changed, WatchEvent};
 use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
@@ -119,16 +118,16 @@ impl Snapshots {
         Ok(revision)
     }
 
-    /// Follows the metadata until `stop`, and keeps the last snapshot while the metadata is unavailable. Calls `forget`
-    /// when cached rows may have become wrong: after a purge, or when changes were missed.
-    pub async fn follow(self: Arc<Self>, forget: impl Fn(Option<UpstreamId>) + Send + Sync, stop: CancellationToken) {
+    /// Follows the metadata until `stop`, and keeps the last snapshot while the metadata is unavailable. Calls `notify`
+    /// with each change of a cache entry, and with `None` when changes were missed.
+    pub async fn follow(self: Arc<Self>, notify: impl Fn(Option<Changed>) + Send + Sync, stop: CancellationToken) {
         let mut revision = self.current().revision;
         let mut pause = RETRY_MIN;
         loop {
             let mut has_received = false;
             let ended = tokio::select! {
                 () = stop.cancelled() => return,
-                ended = self.follow_once(&mut revision, &mut has_received, &forget) => ended,
+                ended = self.follow_once(&mut revision, &mut has_received, &notify) => ended,
             };
             // The watch worked until now. The pause of an earlier outage must not delay a revocation.
             if has_received {
@@ -136,9 +135,9 @@ impl Snapshots {
             }
             match ended {
                 MetaError::Compacted => {
-                    let loaded = self.reload(Revision(0)).await;
-                    forget(None);
-                    if let Ok(loaded) = loaded {
+                    // Until the metadata answers, the rows in memory are all that this gateway has.
+                    if let Ok(loaded) = self.reload(Revision(0)).await {
+                        notify(None);
                         revision = loaded;
                         self.reached.send_replace(revision.0);
                         pause = RETRY_MIN;
@@ -157,7 +156,7 @@ impl Snapshots {
         &self,
         revision: &mut Revision,
         has_received: &mut bool,
-        forget: &(impl Fn(Option<UpstreamId>) + Send + Sync),
+        notify: &(impl Fn(Option<Changed>) + Send + Sync),
     ) -> MetaError {
         let mut watch = match self.meta.watch(*revision).await {
             Ok(watch) => watch,
@@ -183,7 +182,7 @@ impl Snapshots {
                     }
                 }
                 Changed::Configuration => {}
-                Changed::Purged(entry) => forget(Some(entry.upstream)),
+                changed => notify(Some(changed)),
             }
             *revision = change.revision;
             // Only an applied change counts as received: it may be a revocation.

@@ -101,25 +101,14 @@ impl TokenIndex {
 /// A registry with its upstreams in lookup order.
 #[derive(Debug)]
 pub struct RegistryView {
-    pub registry: Registry,
+    /// Shared, because pulls that rules apply to get a view of their own.
+    pub registry: Arc<Registry>,
     /// In lookup order.
     pub upstreams: Vec<Arc<UpstreamView>>,
-    /// The scope of the tags that are pulled through this view.
-    pub scope: TagScope,
     /// Whether any of its upstreams has rules or owned names.
     pub has_rules: bool,
     /// The same registry, reduced to the one upstream that serves a namespace.
     pub namespaces: HashMap<Namespace, Arc<RegistryView>>,
-}
-
-/// The scope in which a tag name has one meaning. Upstreams may use the same name for different images, so a result of
-/// one scope is never used in another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum TagScope {
-    /// The tag of the first upstream of the registry that has it.
-    Registry(RegistryId),
-    /// The tag of this upstream, which the client named.
-    Upstream(UpstreamId),
 }
 
 /// An upstream with its credentials decrypted.
@@ -158,6 +147,7 @@ impl UpstreamCredentials {
 impl RegistryView {
     /// Builds a registry from its upstreams in lookup order.
     pub fn new(registry: Registry, upstreams: Vec<Arc<UpstreamView>>) -> Self {
+        let registry = Arc::new(registry);
         let upstreams_by_namespace = by_namespace(registry.group, upstreams.iter().map(|view| &view.upstream));
         let namespaces = upstreams_by_namespace
             .into_iter()
@@ -167,25 +157,23 @@ impl RegistryView {
             })
             .collect();
         let has_rules = upstreams.iter().any(|view| view.has_rules());
-        Self { scope: TagScope::Registry(registry.id), registry, upstreams, has_rules, namespaces }
+        Self { registry, upstreams, has_rules, namespaces }
     }
 
     /// The registry reduced to one upstream, which the client named.
-    pub fn narrowed(registry: &Registry, upstream: &Arc<UpstreamView>) -> Self {
+    pub fn narrowed(registry: &Arc<Registry>, upstream: &Arc<UpstreamView>) -> Self {
         Self {
-            scope: TagScope::Upstream(upstream.upstream.id),
-            registry: registry.clone(),
+            registry: Arc::clone(registry),
             upstreams: vec![Arc::clone(upstream)],
             has_rules: upstream.has_rules(),
             namespaces: HashMap::new(),
         }
     }
 
-    /// The registry reduced to the upstreams whose rules allow a pull. The tag scope stays the same, because the same
-    /// rules select the same upstreams for every pull of a tag.
+    /// The registry reduced to the upstreams whose rules allow a pull.
     pub fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
-        let registry = self.registry.clone();
-        Self { scope: self.scope, registry, upstreams, has_rules: self.has_rules, namespaces: HashMap::new() }
+        let registry = Arc::clone(&self.registry);
+        Self { registry, upstreams, has_rules: self.has_rules, namespaces: HashMap::new() }
     }
 
     /// The linked upstream with this id.

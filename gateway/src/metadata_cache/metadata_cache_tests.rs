@@ -1,7 +1,6 @@
 //! Tests what the metadata cache keeps, and for how long.
 
 use roadstead_proto::clock::ManualClock;
-use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings};
@@ -36,7 +35,8 @@ fn the_number_of_negative_entries_is_limited() {
     let (cache, view) = (metadata_cache(), view());
     for number in 0..3 * limits::NEGATIVE_ANSWERS_MAX {
         let (repository, reference) = (format!("flood/{number}").parse().unwrap(), "x".parse().unwrap());
-        cache.failures.remember_not_here(&view, &repository, &reference, UpstreamMiss::NotFound);
+        let key = RequestKey::of_tag(EntryRef { upstream: view.upstream.id, repository, reference });
+        cache.failures.insert(&view, key, Ok(UpstreamMiss::NotFound));
     }
     assert!(cache.failures.entries.count() <= limits::NEGATIVE_ANSWERS_MAX, "{}", cache.failures.entries.count());
 }
@@ -44,11 +44,7 @@ fn the_number_of_negative_entries_is_limited() {
 #[test]
 fn rows_that_were_requested_before_a_purge_are_not_kept() {
     let (cache, view) = (metadata_cache(), view());
-    let name = TagName {
-        scope: TagScope::Upstream(UpstreamId(1)),
-        repository: "a".parse().unwrap(),
-        tag: "x".parse().unwrap(),
-    };
+    let tag = || cache.tag(&view, &"a".parse().unwrap(), &"x".parse().unwrap());
     let entry = TagEntry {
         digest: Digest::sha256(b"x"),
         checked_at: NOW,
@@ -58,11 +54,10 @@ fn rows_that_were_requested_before_a_purge_are_not_kept() {
         gone_since: None,
         upstream_epoch: view.upstream.epoch,
     };
-    let known = CachedTag { upstream: UpstreamId(1), entry, routing: Revision(1), not_here: None };
-    let generation = cache.generation();
-    cache.insert_tag(generation, &name, known.clone());
-    assert!(cache.cached_tag(&name).is_some());
+    let requested = tag();
+    requested.set_entry(entry.clone());
+    assert!(tag().get().entry.is_some());
     cache.forget();
-    cache.insert_tag(generation, &name, known);
-    assert!(cache.cached_tag(&name).is_none());
+    requested.set_entry(entry);
+    assert!(tag().get().entry.is_none());
 }

@@ -1,16 +1,18 @@
 //! Caches rows of the metadata in memory. Rows are read on demand; the metadata stays authoritative.
 //!
-//! Keys contain the upstream's epoch. So a change of its URL or credentials, or a purge of its cache, invalidates all
+//! Keys contain the upstream's epoch. So a change of its URL or user name, or a purge of its cache, invalidates all
 //! earlier rows at the moment when the configuration snapshot is replaced.
 //!
 //! | file | what it decides or holds |
 //! |---|---|
 //! | `mod.rs` | which rows are kept, how many, and what a purge drops |
 //! | `recent_failures` | how long an upstream is not asked again after it did not have content or failed |
-//! | `rows` | a tag, content with its location, and all rows about a digest, as pulls need them |
+//! | `rows` | content with its location, and all rows about a digest, as pulls need them |
+//! | `tags` | what each upstream last answered for a tag, and which of two answers is the later one |
 
 mod recent_failures;
 mod rows;
+mod tags;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,19 +20,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::{ContentKind, Descriptor, ObjectKey, Route, TagEntry, TagKey};
+use roadstead_proto::domain::entry::{Absence, ContentKind, Descriptor, EntryRef, ObjectKey, TagEntry, TagKey};
 use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::object::SizedObject;
 use roadstead_proto::domain::query::{Consistency, ContentQuery};
 use roadstead_proto::domain::registry::{RegionId, UpstreamId};
+use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::meta::{MetaError, MetaStore};
 
 use self::recent_failures::RecentFailures;
-pub use self::rows::{AccessibleContent, CachedTag, DigestLookup, TagName};
+pub use self::recent_failures::RequestKey;
+pub use self::rows::{AccessibleContent, DigestLookup};
+pub use self::tags::{CachedTag, TagAnswers};
 use crate::cache::Cache;
-use crate::meta::snapshot::{RegistryView, TagScope, UpstreamView};
+use crate::meta::snapshot::{RegistryView, UpstreamView};
 
 /// Rows of metadata in memory (tags, content access): some 300 bytes each.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
@@ -54,7 +59,7 @@ pub struct MetadataCache {
     region: RegionId,
     content: Cache<ContentKey, AccessibleContent>,
     descriptors: Cache<ContentKey, Descriptor>,
-    tags: Cache<TagName, CachedTag>,
+    tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
     /// Recent responses of upstreams without content.
     pub failures: RecentFailures,
     /// Repositories with at least one known manifest. A tag that is new here may name one of them.
@@ -225,10 +230,11 @@ impl MetadataCache {
         };
         let generation = self.generation();
         let response = self.meta.content(&query, consistency).await?;
-        let damaged = response.location.filter(|location| self.unreadable.contains_key(&location.key));
-        let damaged = damaged.map(|location| location.key.token);
+        let unreadable = response.location.filter(|location| self.unreadable.contains_key(&location.key));
+        let unreadable = unreadable.map(|location| location.key.token);
         let stored_size = response.location.map(|location| location.size);
-        let mut lookup = DigestLookup { revision: response.revision, damaged, stored_size, ..DigestLookup::default() };
+        let mut lookup =
+            DigestLookup { revision: response.revision, unreadable, stored_size, ..DigestLookup::default() };
         for row in response.upstreams {
             let Some(view) = views.iter().find(|view| view.upstream.id == row.upstream) else { continue };
             let access = row.access.filter(|access| access.upstream_epoch == view.upstream.epoch);
@@ -236,17 +242,15 @@ impl MetadataCache {
                 lookup.elsewhere.with_access.push((Arc::clone(view), access.clone()));
             }
             if let (Some(access), Some(location)) = (access, response.location)
-                && damaged.is_none()
+                && unreadable.is_none()
             {
                 let content = AccessibleContent { access, location: Some(location) };
                 self.insert_if_current(generation, view, repository, digest, content.clone());
                 lookup.known.push((Arc::clone(view), content));
-            } else if row.may_share && response.location.is_some() && damaged.is_none() {
+            } else if row.may_share && response.location.is_some() && unreadable.is_none() {
                 lookup.may_share.push(row.upstream);
             }
-            if let Some(descriptor) = row.descriptor {
-                lookup.named.push((Arc::clone(view), descriptor));
-            }
+            self.insert_children(view, repository, row.descriptor.as_slice());
         }
         lookup.elsewhere.copies = response.elsewhere;
         Ok(lookup)
@@ -260,110 +264,115 @@ impl MetadataCache {
         digest: &Digest,
         consistency: Consistency,
     ) -> Result<Option<AccessibleContent>, MetaError> {
-        let query = ContentQuery {
-            upstreams: vec![view.upstream.id],
-            repository: repository.clone(),
-            digest: *digest,
-            region: self.region.clone(),
-        };
-        let generation = self.generation();
-        let response = self.meta.content(&query, consistency).await?;
-        let access = response.upstreams.into_iter().find_map(|row| row.access);
-        let access = access.filter(|access| access.upstream_epoch == view.upstream.epoch);
-        let Some((access, location)) = access.zip(response.location) else { return Ok(None) };
-        if self.unreadable.contains_key(&location.key) {
-            return Ok(None);
-        }
-        let content = AccessibleContent { access, location: Some(location) };
-        self.insert_if_current(generation, view, repository, digest, content.clone());
-        Ok(Some(content))
+        let mut lookup = self.look_up_among(std::slice::from_ref(view), repository, digest, consistency).await?;
+        Ok(lookup.known.pop().map(|(_, content)| content))
     }
 
-    /// The upstreams with a manifest, seen by this gateway, that names a digest.
-    pub fn named(
+    /// How a manifest of an upstream names a digest, as far as this gateway has seen or looked up.
+    pub fn descriptor(&self, view: &UpstreamView, repository: &RepositoryName, digest: &Digest) -> Option<Descriptor> {
+        self.descriptors.get(&content_key(view, repository, digest))
+    }
+
+    /// The upstreams to ask for a digest: first those whose manifests name it or that have delivered it. The others follow, because
+    /// a manifest of one upstream must not hide what another one has.
+    pub fn likely_first(
         &self,
         registry: &RegistryView,
         repository: &RepositoryName,
         digest: &Digest,
-    ) -> Vec<(Arc<UpstreamView>, Descriptor)> {
-        let mut named = Vec::new();
-        for view in &registry.upstreams {
-            if let Some(descriptor) = self.descriptors.get(&content_key(view, repository, digest)) {
-                named.push((Arc::clone(view), descriptor));
-            }
-        }
-        named
+        lookup: &DigestLookup,
+    ) -> Vec<Arc<UpstreamView>> {
+        let mut views = registry.upstreams.clone();
+        views.sort_by_cached_key(|view| {
+            (self.descriptor(view, repository, digest).is_none(), lookup.access(view).is_none())
+        });
+        views
     }
 
-    /// A tag that is known without a read of the metadata.
-    pub fn cached_tag(&self, name: &TagName) -> Option<CachedTag> {
-        self.tags.get(name)
-    }
-
-    /// Keeps a tag that was requested in `generation`, unless there was a purge since.
-    pub fn insert_tag(&self, generation: CacheGeneration, name: &TagName, tag: CachedTag) {
-        self.tags.insert(name.clone(), tag);
-        if generation != self.generation() {
-            self.tags.remove(name);
-        }
-    }
-
-    /// Reads a tag from the metadata. The row in memory is used if the metadata is unavailable or has an older one.
-    pub async fn look_up_tag(&self, registry: &RegistryView, name: &TagName) -> Option<CachedTag> {
-        let generation = self.generation();
-        let cached = self.cached_tag(name);
-        let stored = self.stored_tag(registry, name).await;
-        match (cached, stored) {
-            (Some(cached), Some(stored)) if cached.entry.checked_at >= stored.entry.checked_at => Some(cached),
-            (_, Some(stored)) => {
-                self.insert_tag(generation, name, stored.clone());
-                Some(stored)
-            }
-            (cached, None) => cached,
-        }
-    }
-
-    async fn stored_tag(&self, registry: &RegistryView, name: &TagName) -> Option<CachedTag> {
-        let TagName { scope, repository, tag } = name;
-        match *scope {
-            TagScope::Registry(id) => {
-                let key = TagKey { registry: id, repository: repository.clone(), tag: tag.clone() };
-                let view = self.meta.tag(&key, Consistency::Local).await.ok()?;
-                let (route, entry) = view.route.zip(view.entry)?;
-                let not_here = (!route.not_here.is_empty()).then(|| route.not_here.into());
-                Some(CachedTag { upstream: route.upstream, entry, routing: route.routing, not_here })
-            }
-            TagScope::Upstream(id) => {
-                let entry = self.tag_entry(registry.upstream(id)?, repository, tag, Consistency::Local).await?;
-                Some(CachedTag { upstream: id, entry, routing: registry.registry.routing, not_here: None })
-            }
-        }
-    }
-
-    /// Reads a tag of one upstream, independent of the registry that it was pulled through.
-    pub async fn tag_entry(
+    /// Notes that no upstream has a digest. Those whose manifests name it have deleted that image.
+    pub fn note_missing(
         &self,
-        view: &UpstreamView,
+        registry: &RegistryView,
         repository: &RepositoryName,
-        tag: &Tag,
-        consistency: Consistency,
-    ) -> Option<TagEntry> {
-        let entry = self.meta.tag_entry(view.upstream.id, repository, tag, consistency).await.ok()??;
-        (entry.upstream_epoch == view.upstream.epoch).then_some(entry)
+        digest: &Digest,
+        kind: ContentKind,
+        now: Timestamp,
+    ) {
+        for view in &registry.upstreams {
+            if self.descriptor(view, repository, digest).is_some_and(|child| child.kind == kind) {
+                self.failures.remember_deleted_image(view, repository, now);
+            }
+        }
     }
 
-    /// Whether an upstream has ever delivered a tag, including before its address or credentials changed.
+    /// A tag of an upstream, as far as it is known without a read of the metadata. From now on it receives announced changes.
+    pub fn tag(&self, view: &UpstreamView, repository: &RepositoryName, tag: &Tag) -> CachedTag {
+        self.tags.get_or_default(&(view.upstream.id, repository.clone(), tag.clone()))
+    }
+
+    /// Applies an announced change of a tag.
+    pub fn tag_changed(&self, entry: EntryRef, row: TagEntry) {
+        if row.gone_since.is_none() {
+            self.failures.forget_tag(&entry);
+        }
+        let EntryRef { upstream, repository, reference } = entry;
+        if let Some(cached) = reference.tag().and_then(|tag| self.tags.get(&(upstream, repository, tag.clone()))) {
+            cached.merge_entry(row, true);
+        }
+    }
+
+    /// Updates a tag of an upstream from the metadata.
     ///
     /// # Errors
     /// If the metadata is unavailable.
-    pub async fn has_delivered(
+    pub async fn read_tag(
         &self,
-        view: &UpstreamView,
+        (view, cached): &(Arc<UpstreamView>, CachedTag),
         repository: &RepositoryName,
         tag: &Tag,
-    ) -> Result<bool, MetaError> {
-        let entry = self.meta.tag_entry(view.upstream.id, repository, tag, Consistency::Local).await?;
-        Ok(entry.is_some())
+        consistency: Consistency,
+    ) -> Result<(), MetaError> {
+        if let Some(entry) = self.meta.tag_entry(view.upstream.id, repository, tag, consistency).await? {
+            cached.merge_entry(entry, false);
+        }
+        Ok(())
+    }
+
+    /// A tag at each upstream of a registry, updated from the metadata if that is available.
+    pub async fn read_tags(
+        &self,
+        registry: &RegistryView,
+        repository: &RepositoryName,
+        tag: &Tag,
+    ) -> Vec<(Arc<UpstreamView>, CachedTag)> {
+        let tags: Vec<_> =
+            registry.upstreams.iter().map(|view| (Arc::clone(view), self.tag(view, repository, tag))).collect();
+        let entries =
+            futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
+        let (entries, absences) = tokio::join!(entries, self.absences(registry, repository, tag, Consistency::Local));
+        // Without its entry, it is unknown whether an upstream has delivered the tag since.
+        for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
+            if let Some(absence) = absences.iter().find(|absence| absence.upstream == view.upstream.id) {
+                cached.merge_absence(*absence, registry.registry.routing);
+            }
+        }
+        tags
+    }
+
+    /// The recorded absences of a tag at the upstreams of a registry. None if the metadata is unavailable.
+    pub async fn absences(
+        &self,
+        registry: &RegistryView,
+        repository: &RepositoryName,
+        tag: &Tag,
+        consistency: Consistency,
+    ) -> Vec<Absence> {
+        if registry.upstreams.len() < 2 {
+            return Vec::new();
+        }
+        let key = TagKey { registry: registry.registry.id, repository: repository.clone(), tag: tag.clone() };
+        let route = self.meta.tag(&key, consistency).await.unwrap_or_default().route;
+        route.filter(|route| route.routing == registry.registry.routing).map(|route| route.not_here).unwrap_or_default()
     }
 
     /// Whether an upstream has ever delivered anything of a repository.
@@ -381,22 +390,13 @@ impl MetadataCache {
         self.meta.delivered_from(view.upstream.id, repository, Consistency::Local).await
     }
 
-    /// The route of a registry to a tag, even if the upstream's entry is no longer valid.
-    ///
-    /// # Errors
-    /// If the metadata is unavailable.
-    pub async fn route(&self, name: &TagName, consistency: Consistency) -> Result<Option<Route>, MetaError> {
-        let TagScope::Registry(registry) = name.scope else { return Ok(None) };
-        let key = TagKey { registry, repository: name.repository.clone(), tag: name.tag.clone() };
-        Ok(self.meta.tag(&key, consistency).await?.route)
-    }
-
     /// Drops all rows after a purge or missed changes. Purges and evictions are rare, and a dropped row costs one read.
     pub fn forget(&self) {
         self.generation.fetch_add(1, Ordering::SeqCst);
         self.content.clear();
         self.descriptors.clear();
         self.tags.clear();
+        self.repositories.clear();
         self.failures.clear();
     }
 }

@@ -4,57 +4,49 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::ContentKind;
+use roadstead_proto::domain::entry::{ContentKind, EntryRef};
 use roadstead_proto::domain::epoch::Epoch;
-use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::upstream::CredentialId;
 
 use crate::cache::Cache;
 use crate::meta::snapshot::UpstreamView;
 use crate::remembered::Remembered;
 use crate::upstream::error::{UpstreamFault, UpstreamMiss};
 
+/// A request for a manifest or blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct ReferenceKey {
-    upstream: UpstreamId,
-    epoch: Epoch,
-    repository: RepositoryName,
-    kind: ContentKind,
-    reference: Reference,
+pub struct RequestKey {
+    pub entry: EntryRef,
+    pub kind: ContentKind,
+    /// Whether a manifest of the upstream names the digest. Such a manifest disproves an earlier "not here".
+    pub is_named: bool,
 }
 
-/// The last response of an upstream without content.
-#[derive(Debug, Clone)]
-pub(super) enum RecentFailure {
-    NotHere(UpstreamMiss),
-    Fault(UpstreamFault),
+impl RequestKey {
+    pub fn of_tag(entry: EntryRef) -> Self {
+        Self { entry, kind: ContentKind::Manifest, is_named: false }
+    }
 }
+
+/// A response without content.
+type Failure = Result<UpstreamMiss, UpstreamFault>;
 
 /// Remembers which upstreams recently did not have a manifest or blob, or failed.
 pub struct RecentFailures {
-    pub(super) entries: Remembered<ReferenceKey, RecentFailure>,
+    pub(super) entries: Remembered<RequestKey, ((Epoch, CredentialId), Failure)>,
     /// When an upstream last did not have content that a manifest of this repository names.
     deleted_images: Cache<(UpstreamId, Epoch, RepositoryName), Timestamp>,
     /// Whether there are any. Nearly always false, so that warm pulls need no lookup.
     has_deleted_images: AtomicBool,
 }
 
-fn manifest_key(view: &UpstreamView, repository: &RepositoryName, reference: &Reference) -> ReferenceKey {
-    let (upstream, epoch) = (view.upstream.id, view.upstream.epoch);
-    ReferenceKey {
-        upstream,
-        epoch,
-        repository: repository.clone(),
-        kind: ContentKind::Manifest,
-        reference: reference.clone(),
-    }
-}
-
-fn blob_key(view: &UpstreamView, repository: &RepositoryName, digest: &Digest) -> ReferenceKey {
-    ReferenceKey { kind: ContentKind::Blob, ..manifest_key(view, repository, &Reference::Digest(*digest)) }
+/// A response applies only while this stays the same.
+fn account(view: &UpstreamView) -> (Epoch, CredentialId) {
+    (view.upstream.epoch, view.source.credential)
 }
 
 impl RecentFailures {
@@ -84,70 +76,19 @@ impl RecentFailures {
         self.deleted_images.get(&(view.upstream.id, view.upstream.epoch, repository.clone()))
     }
 
-    /// Remembers that an upstream does not have a blob. It may still have a manifest with this digest.
-    pub fn remember_no_blob(
-        &self,
-        view: &UpstreamView,
-        repository: &RepositoryName,
-        digest: &Digest,
-        not_here: UpstreamMiss,
-    ) {
-        let key = blob_key(view, repository, digest);
-        self.entries.insert(key, RecentFailure::NotHere(not_here), limits::NOT_HERE_TTL);
+    /// Remembers a response that has just arrived.
+    pub fn insert(&self, view: &UpstreamView, key: RequestKey, failure: Failure) {
+        let time = if failure.is_ok() { limits::NOT_HERE_TTL } else { limits::FAULT_TTL };
+        self.entries.insert(key, (account(view), failure), time);
     }
 
-    /// Whether an upstream recently reported that it does not have a blob.
-    pub fn has_no_blob(&self, view: &UpstreamView, repository: &RepositoryName, digest: &Digest) -> bool {
-        matches!(self.entries.get(&blob_key(view, repository, digest)), Some(RecentFailure::NotHere(_)))
+    /// The recent response to a request.
+    pub fn get(&self, view: &UpstreamView, key: &RequestKey) -> Option<Failure> {
+        self.entries.get(key).filter(|(then, _)| *then == account(view)).map(|(_, failure)| failure)
     }
 
-    /// Remembers that an upstream does not have a manifest.
-    pub fn remember_not_here(
-        &self,
-        view: &UpstreamView,
-        repository: &RepositoryName,
-        reference: &Reference,
-        not_here: UpstreamMiss,
-    ) {
-        let key = manifest_key(view, repository, reference);
-        self.entries.insert(key, RecentFailure::NotHere(not_here), limits::NOT_HERE_TTL);
-    }
-
-    /// Remembers that a request to an upstream failed.
-    pub fn remember_fault(
-        &self,
-        view: &UpstreamView,
-        repository: &RepositoryName,
-        reference: &Reference,
-        fault: UpstreamFault,
-    ) {
-        let key = manifest_key(view, repository, reference);
-        self.entries.insert(key, RecentFailure::Fault(fault), limits::FAULT_TTL);
-    }
-
-    /// The recent answer of an upstream that it does not have a manifest.
-    pub fn not_here(
-        &self,
-        view: &UpstreamView,
-        repository: &RepositoryName,
-        reference: &Reference,
-    ) -> Option<UpstreamMiss> {
-        match self.entries.get(&manifest_key(view, repository, reference)) {
-            Some(RecentFailure::NotHere(not_here)) => Some(not_here),
-            _ => None,
-        }
-    }
-
-    /// A fault so recent that a request with a stale copy need not wait for another attempt.
-    pub fn recent_fault(
-        &self,
-        view: &UpstreamView,
-        repository: &RepositoryName,
-        reference: &Reference,
-    ) -> Option<UpstreamFault> {
-        match self.entries.get(&manifest_key(view, repository, reference)) {
-            Some(RecentFailure::Fault(fault)) => Some(fault),
-            _ => None,
-        }
+    /// Forgets the response for a tag that the upstream has delivered since.
+    pub fn forget_tag(&self, entry: &EntryRef) {
+        self.entries.remove(&RequestKey::of_tag(entry.clone()));
     }
 }

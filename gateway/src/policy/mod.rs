@@ -103,6 +103,11 @@ impl Permit {
         &self.repository
     }
 
+    /// The revision of the configuration that allows the pull.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
     /// Whether the configuration is still the one that allows the pull.
     pub fn is_current(&self, snapshot: &Snapshot) -> bool {
         self.revision == snapshot.revision

@@ -24,20 +24,18 @@ use crate::cache_status::CacheStatus;
 use crate::config::Redirects;
 use crate::content_headers::ContentHeaders;
 use crate::fetch::blobs::Blobs;
-use crate::fetch::error::FetchError;
 use crate::fetch::prefetch::Prefetcher;
-use crate::fetch::source::{BlobSource, UnreadableObject};
+use crate::fetch::source::{BlobBytes, BlobSource};
 use crate::metrics::Metrics;
 use crate::policy::{OngoingPermit, Permit};
+use crate::shared_content::SharedContent;
 use crate::usage::UsageLog;
-
-/// Attempts to open a blob: the recorded object, and a second source if the object is unreadable.
-const ATTEMPTS: usize = 2;
 
 /// Responds to requests for blobs.
 pub(super) struct BlobResponder<'a> {
     pub(super) blobs: &'a Arc<Blobs>,
     pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
+    pub(super) shared: &'a SharedContent,
     pub(super) usage: &'a UsageLog,
     pub(super) metrics: &'a Metrics,
     pub(super) redirects: Option<&'a Redirects>,
@@ -60,7 +58,7 @@ impl BlobResponder<'_> {
         // A client that already has the blob gets a response without a download.
         if method == Method::HEAD || not_modified(headers, &content_headers) {
             let (size, status) = self.blobs.size(permit, digest).await.map_err(failed)?;
-            let head = head(&content_headers, status, size, None);
+            let head = head(&content_headers, status, size);
             let response = if not_modified(headers, &head.content_headers) {
                 unchanged(&head)
             } else {
@@ -68,44 +66,40 @@ impl BlobResponder<'_> {
             };
             return Ok(PullResponse::new(accept_ranges(response), status, None));
         }
-        let mut unreadable = None;
-        for _ in 0..ATTEMPTS {
-            let source = self.blobs.find(permit, digest, unreadable).await.map_err(failed)?;
-            let selection = selection(headers, &content_headers, &source)?;
-            // An object store serves one range per request.
-            if !matches!(selection, Selection::Parts(_))
-                && let Some(redirected) = self.redirected(permit, digest, &source, request).await
-            {
-                return Ok(redirected);
-            }
-            let (upstream, status) = (source.upstream, source.status);
-            match self.open(digest, &content_headers, source, selection, uri).await {
-                Ok(response) => {
-                    self.record_use(permit, digest, upstream);
-                    return Ok(PullResponse::new(accept_ranges(response), status, Some(upstream)));
-                }
-                Err(object) => unreadable = Some(object),
-            }
+        let source = self.blobs.find(permit, digest, None).await.map_err(failed)?;
+        let selection = selection(headers, &content_headers, &source)?;
+        // An object store serves one range per request.
+        if !matches!(selection, Selection::Parts(_))
+            && let Some(redirected) = self.redirected(permit, digest, &source, request).await
+        {
+            return Ok(redirected);
         }
-        Err(failed(FetchError::Abandoned))
+        let (size, whole) = (source.size, 0..source.size.unwrap_or(u64::MAX));
+        let ranges = match &selection {
+            Selection::Whole => vec![whole],
+            Selection::Part(range) => vec![range.clone()],
+            Selection::Parts(parts) => parts.clone(),
+        };
+        let (source, bytes) = self.blobs.open(&self.ongoing, source, ranges).await.map_err(failed)?;
+        let response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
+        self.record_use(permit, digest, source.upstream);
+        Ok(PullResponse::new(accept_ranges(response), source.status, Some(source.upstream)))
     }
 
-    /// The response with the selected part of a blob. Returns when the first bytes are available.
-    async fn open(
+    /// The response with the selected part of a blob. `whole` is the head for all of it.
+    fn render(
         &self,
         digest: &Digest,
-        content_headers: &ContentHeaders,
-        source: BlobSource,
+        whole: ResponseHead<'_>,
         selection: Selection,
+        bytes: BlobBytes,
         uri: &Uri,
-    ) -> Result<Response, UnreadableObject> {
-        let (size, status) = (source.size, source.status);
+    ) -> Response {
+        let (size, status) = (whole.size, whole.status);
         let body = |bytes, length| stream(bytes, length, status.label(), self.metrics.clone());
         match selection {
             Selection::Whole => {
-                let whole = 0..size.unwrap_or(u64::MAX);
-                let bytes = self.blobs.open(&self.ongoing, source, vec![whole]).await?;
-                let mut response = respond(&head(content_headers, status, size, None), body(bytes, size));
+                let mut response = respond(&whole, body(bytes, size));
                 // Some clients (ollama) expect a redirect and require a Location header. Here it is the URL of the
                 // request.
                 if let Some(location) =
@@ -113,25 +107,19 @@ impl BlobResponder<'_> {
                 {
                     response.headers_mut().insert(LOCATION, location);
                 }
-                Ok(response)
+                response
             }
             Selection::Part(range) => {
                 let length = range.end - range.start;
-                let bytes = self.blobs.open(&self.ongoing, source, vec![range.clone()]).await?;
-                Ok(respond(&head(content_headers, status, size, Some(range)), body(bytes, Some(length))))
+                respond(&ResponseHead { range: Some(range), ..whole }, body(bytes, Some(length)))
             }
             Selection::Parts(parts) => {
-                let bytes = self.blobs.open(&self.ongoing, source, parts.clone()).await?;
                 let multipart = Multipart::new(digest, size.unwrap_or_default(), parts);
                 let (length, media_type) = (multipart.length, multipart.media_type.clone());
-                let head = ResponseHead {
-                    media_type: Some(&media_type),
-                    size: Some(length),
-                    ..head(content_headers, status, None, None)
-                };
+                let head = ResponseHead { media_type: Some(&media_type), size: Some(length), ..whole };
                 let mut response = respond(&head, body(multipart.body(bytes), Some(length)));
                 *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-                Ok(response)
+                response
             }
         }
     }
@@ -141,6 +129,7 @@ impl BlobResponder<'_> {
             permit.group(),
             EntryRef { upstream, repository: permit.repository().clone(), reference: Reference::Digest(*digest) },
         );
+        self.shared.served(permit, upstream, digest);
         if self.prefetcher.is_some_and(|prefetcher| prefetcher.blob_served(digest)) {
             self.usage.send_soon();
         }
@@ -158,7 +147,7 @@ impl BlobResponder<'_> {
             RedirectRequest { method: &request.head.method, client: request.client, size: source.size };
         let rules = redirect::decide(self.redirects, redirect_request)?;
         let url = self.blobs.presign(source, rules.expiry).await?;
-        let response = redirected(&head(&blob_headers(digest), source.status, None, None), &url)?;
+        let response = redirected(&head(&blob_headers(digest), source.status, None), &url)?;
         self.record_use(permit, digest, source.upstream);
         Some(PullResponse::new(response, source.status, Some(source.upstream)))
     }
@@ -184,18 +173,13 @@ fn blob_headers(digest: &Digest) -> ContentHeaders {
     ContentHeaders::of(digest, OCTET_STREAM, None)
 }
 
-fn head(
-    content_headers: &ContentHeaders,
-    status: CacheStatus,
-    size: Option<u64>,
-    range: Option<std::ops::Range<u64>>,
-) -> ResponseHead<'static> {
+fn head(content_headers: &ContentHeaders, status: CacheStatus, size: Option<u64>) -> ResponseHead<'static> {
     ResponseHead {
         content_headers: content_headers.clone(),
         media_type: None,
         status,
         size,
-        range,
+        range: None,
         immutable: true,
         age: None,
     }

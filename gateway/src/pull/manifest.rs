@@ -16,6 +16,7 @@ use crate::fetch::prefetch::Prefetcher;
 use crate::metrics::Metrics;
 use crate::policy::Permit;
 use crate::resolve::{Resolved, Resolver};
+use crate::shared_content::SharedContent;
 use crate::unread_answers::UnreadAnswers;
 use crate::usage::UsageLog;
 
@@ -23,6 +24,7 @@ use crate::usage::UsageLog;
 pub(super) struct ManifestResponder<'a> {
     pub(super) resolver: &'a Resolver,
     pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
+    pub(super) shared: &'a SharedContent,
     pub(super) usage: &'a UsageLog,
     pub(super) metrics: &'a Metrics,
     pub(super) unread: &'a UnreadAnswers,
@@ -76,6 +78,9 @@ impl ManifestResponder<'_> {
             self.usage.record_download(permit.group(), entry);
             if let Some(prefetcher) = self.prefetcher.filter(|_| manifest.first_serve.take()) {
                 prefetcher.manifest_served(permit, resolved.upstream, &manifest.bytes);
+            }
+            if let Some(digest) = reference.digest() {
+                self.shared.served(permit, resolved.upstream, digest);
             }
             self.metrics.sent(manifest.bytes.len() as u64, resolved.status.label());
             respond(&head, self.unread.body(manifest.bytes))

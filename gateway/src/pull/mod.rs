@@ -9,7 +9,7 @@
 //! | `redirect` | when a client is redirected to the object store for a blob: method, size, network |
 //! | `multipart` | the body of a response with several ranges |
 //! | `manifest` | GET and HEAD of a manifest: 304 or body, what counts as a download, and when prefetching starts |
-//! | `blob` | GET and HEAD of a blob: whole, in parts or redirected; the second attempt if an object is unreadable |
+//! | `blob` | GET and HEAD of a blob: whole, in parts or redirected |
 //! | `tags` | the pages of a tag list for clients, and the `Link` to the next page |
 //! | `referrers` | the response with a list of referrers, and when clients must not cache it |
 //! | `hint` | suggestions such as "did you mean library/…?", and the rule that excluded an upstream |
@@ -71,6 +71,7 @@ use crate::policy::{OngoingPermit, Permit};
 use crate::refused_sign_ins::RefusedSignIns;
 use crate::resolve::Resolver;
 use crate::server::IncomingRequest;
+use crate::shared_content::SharedContent;
 use crate::unread_answers::UnreadAnswers;
 use crate::usage::UsageLog;
 
@@ -92,6 +93,7 @@ pub struct Puller {
     pub(crate) blobs: Arc<Blobs>,
     /// `None` if prefetching is off.
     pub(crate) prefetcher: Option<Arc<Prefetcher>>,
+    pub(crate) shared: SharedContent,
     pub(crate) lister: Arc<Lister>,
     pub(crate) usage: Arc<UsageLog>,
     pub(crate) audit: Arc<AuditLog>,
@@ -298,6 +300,7 @@ impl Puller {
         ManifestResponder {
             resolver: &self.resolver,
             prefetcher: self.prefetcher.as_ref(),
+            shared: &self.shared,
             usage: &self.usage,
             metrics: &self.metrics,
             unread: &self.unread,
@@ -308,6 +311,7 @@ impl Puller {
         BlobResponder {
             blobs: &self.blobs,
             prefetcher: self.prefetcher.as_ref(),
+            shared: &self.shared,
             usage: &self.usage,
             metrics: &self.metrics,
             redirects: self.redirects.as_ref(),

@@ -1,23 +1,24 @@
-//! The cached copies of tags: how old they are, and whether they are fresh, stale or must not be served.
+//! The cached copies of tags: which one a pull gets, and whether it is fresh, stale or must not be served.
+//!
+//! Copies belong to upstreams. The order and the rules of a registry select one of them each time that the tag is served, so no
+//! change of these loses a copy.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::{Freshness, TagEntry};
-use roadstead_proto::domain::image::RepositoryName;
-use roadstead_proto::domain::query::Consistency;
+use roadstead_proto::domain::entry::{Absence, Freshness, TagEntry};
+use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::OnNotFound;
 
-use super::result::{LookupKey, Resolved};
+use super::result::Resolved;
 use crate::cache_status::CacheStatus;
+use crate::fetch::in_order::may_be_skipped;
 use crate::fetch::manifests::{Manifest, Manifests};
-use crate::meta::snapshot::{TagScope, UpstreamView};
-use crate::metadata_cache::{CachedTag, MetadataCache, TagName};
+use crate::meta::snapshot::UpstreamView;
+use crate::metadata_cache::{CachedTag, MetadataCache, TagAnswers};
 use crate::policy::Permit;
-use crate::single_flight::{Abandoned, SingleFlight};
 use crate::upstream::UpstreamClient;
 
 /// How long a tag is served after it disappeared upstream (`on_not_found = stale`).
@@ -25,8 +26,8 @@ const STALE_IF_NOT_FOUND: Duration = Duration::from_secs(24 * 3600);
 /// How often a tag is checked within its validity, if its repository has images that were deleted upstream.
 const DELETED_IMAGE_CHECK_EVERY: Duration = Duration::from_secs(60);
 
-/// A copy that may be served if its upstream is unavailable.
-#[derive(Debug)]
+/// A tag as one upstream delivered it.
+#[derive(Debug, Clone)]
 pub(super) struct CachedCopy {
     pub(super) view: Arc<UpstreamView>,
     pub(super) entry: TagEntry,
@@ -34,90 +35,137 @@ pub(super) struct CachedCopy {
 }
 
 impl CachedCopy {
-    /// Time since the end of the validity.
-    fn stale_by(&self, now: Timestamp) -> Duration {
-        age(&self.entry, now).saturating_sub(self.view.upstream.settings.validity)
+    /// Time since the upstream last confirmed that the tag names this digest. A check that did not find the tag is not a
+    /// confirmation.
+    fn age(&self, now: Timestamp) -> Duration {
+        let TagEntry { gone_since, checked_at, .. } = self.entry;
+        now.since(gone_since.map_or(checked_at, |missing| missing.min(checked_at)))
     }
 
-    /// This copy as the answer to a pull. `reason` is the reason why no upstream confirmed it.
-    pub(super) fn resolved(&self, reason: &'static str, now: Timestamp) -> Resolved {
-        Resolved {
-            manifest: self.manifest.clone(),
-            upstream: self.view.upstream.id,
-            status: CacheStatus::Stale { reason, by: self.stale_by(now) },
-            age: Some(age(&self.entry, now)),
-        }
+    /// This copy as the answer to a pull.
+    pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
+        let age = (!matches!(status, CacheStatus::Miss | CacheStatus::Collapsed)).then(|| self.age(now));
+        Resolved { manifest: self.manifest, upstream: self.view.upstream.id, status, age }
+    }
+
+    /// The same if no upstream has confirmed it, for this reason.
+    pub(super) fn stale(self, reason: &'static str, now: Timestamp) -> Resolved {
+        let by = self.age(now).saturating_sub(self.view.upstream.settings.validity);
+        self.resolved(CacheStatus::Stale { reason, by }, now)
     }
 }
 
-/// Whether the cached copy of a tag that disappeared upstream at `since` must not be served any longer.
-pub(super) fn must_not_serve(view: &UpstreamView, since: Timestamp, now: Timestamp) -> bool {
-    view.upstream.settings.on_not_found == OnNotFound::Gone || now.since(since) >= STALE_IF_NOT_FOUND
+/// Whether an entry may be served at least while its upstream fails.
+pub(super) fn is_usable(view: &UpstreamView, entry: &TagEntry, now: Timestamp) -> bool {
+    let settings = &view.upstream.settings;
+    let is_kept = |since| settings.on_not_found == OnNotFound::Stale && now.since(since) < STALE_IF_NOT_FOUND;
+    entry.upstream_epoch == view.upstream.epoch
+        && entry.freshness(now, settings.validity, settings.stale_if_error) != Freshness::Expired
+        && entry.gone_since.is_none_or(is_kept)
 }
 
-/// Time since the upstream last confirmed that the tag names this digest. A check that did not find the tag is not a
-/// confirmation.
-pub(super) fn age(entry: &TagEntry, now: Timestamp) -> Duration {
-    now.since(entry.gone_since.map_or(entry.checked_at, |missing| missing.min(entry.checked_at)))
+/// The answer because of which a pull passes an upstream without asking it. It ends with a change of the order, the rules, an address
+/// or a password, and when the upstream delivers the tag.
+pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers) -> Option<Absence> {
+    let (absence, revision) = answers.absence?;
+    let is_skipped = |entry: &TagEntry| may_be_skipped(view) && entry.checked_at < absence.asked_at;
+    (revision >= permit.registry().registry.routing && answers.entry.as_ref().is_none_or(is_skipped)).then_some(absence)
 }
 
-/// The state of a tag in the cache.
-#[derive(Debug, Clone)]
-pub(super) enum TagState {
-    /// Fresh: no upstream has to be asked.
-    Fresh(Box<Resolved>, Arc<UpstreamView>, TagEntry),
-    /// A copy past its validity, which may be served if no upstream answers.
-    Stale(Arc<CachedCopy>),
-    /// No copy that may be served.
-    Missing,
+/// The entry that a pull gets without a request to any upstream.
+pub(super) struct FreshEntry<'a> {
+    pub(super) view: &'a Arc<UpstreamView>,
+    pub(super) entry: TagEntry,
+    pub(super) status: CacheStatus,
+    /// Whether it is time to ask a higher upstream again.
+    pub(super) is_recheck_due: bool,
+}
+
+/// A tag at the upstreams that a pull may use.
+#[derive(Debug)]
+pub(super) struct TagState {
+    pub(super) tag: Tag,
+    /// In lookup order.
+    pub(super) upstreams: Vec<(Arc<UpstreamView>, CachedTag)>,
+    /// The copy that could be served when the tag was read.
+    pub(super) copy: Option<CachedCopy>,
 }
 
 /// Reads the cached copies of tags.
 pub(super) struct CachedCopies {
-    client: Arc<UpstreamClient>,
-    metadata: Arc<MetadataCache>,
-    manifests: Arc<Manifests>,
-    clock: Arc<dyn Clock>,
-    running_reads: SingleFlight<(LookupKey, TagName), TagState>,
+    pub(super) client: Arc<UpstreamClient>,
+    pub(super) metadata: Arc<MetadataCache>,
+    pub(super) manifests: Arc<Manifests>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 impl CachedCopies {
-    pub(super) fn new(
-        client: Arc<UpstreamClient>,
-        metadata: Arc<MetadataCache>,
-        manifests: Arc<Manifests>,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
-        Self { client, metadata, manifests, clock, running_reads: SingleFlight::default() }
+    /// Reads a tag from the metadata, and loads its copy.
+    pub(super) async fn read(&self, permit: &Permit, tag: &Tag) -> Arc<TagState> {
+        let upstreams = self.metadata.read_tags(permit.registry(), permit.repository(), tag).await;
+        let mut state = TagState { tag: tag.clone(), upstreams, copy: None };
+        state.copy = self.usable_copy(permit, &state).await;
+        Arc::new(state)
     }
 
-    /// The state of a tag, which is read from the cache and the metadata. Concurrent requests share one read.
-    pub(super) async fn state(self: &Arc<Self>, permit: &Permit, name: &TagName) -> Result<TagState, Abandoned> {
-        let key = (LookupKey::new(permit, self.metadata.generation()), name.clone());
-        let (copies, permit, name) = (Arc::clone(self), permit.clone(), name.clone());
-        self.running_reads
-            .run(key, move || async move { copies.read_state(&permit, &name).await })
-            .await
-            .map(|(state, _)| state)
-    }
-
-    async fn read_state(&self, permit: &Permit, name: &TagName) -> TagState {
-        let Some(cached) = self.metadata.look_up_tag(permit.registry(), name).await else { return TagState::Missing };
-        let Some(copy) = self.usable_copy(permit, &cached).await else { return TagState::Missing };
-        let now = self.clock.now();
-        let fresh =
-            routed(permit, &cached).and_then(|view| self.fresh_status(view, permit.repository(), &copy.entry, now));
-        match fresh {
-            None => TagState::Stale(Arc::new(copy)),
-            Some(status) => {
-                let (upstream, age) = (copy.view.upstream.id, Some(age(&copy.entry, now)));
-                let resolved = Resolved { manifest: copy.manifest, upstream, status, age };
-                TagState::Fresh(Box::new(resolved), copy.view, copy.entry)
+    /// The copy that may be served now while upstreams fail: that of the first upstream that has delivered the tag.
+    pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
+        for (view, cached) in &state.upstreams {
+            let Some(entry) = cached.get().entry else { continue };
+            if is_usable(view, &entry, self.clock.now())
+                && let Some(copy) = self.load(permit, state, view, entry).await
+            {
+                return Some(copy);
+            }
+            if !may_be_skipped(view) {
+                break;
             }
         }
+        None
     }
 
-    /// The status with which an entry is served without a request to the upstream, if it may be.
+    /// An entry with its manifest, if that is cached.
+    pub(super) async fn load(
+        &self,
+        permit: &Permit,
+        state: &TagState,
+        view: &Arc<UpstreamView>,
+        entry: TagEntry,
+    ) -> Option<CachedCopy> {
+        let manifest = match &state.copy {
+            Some(copy) if copy.view.upstream.id == view.upstream.id && copy.entry.digest == entry.digest => {
+                copy.manifest.clone()
+            }
+            _ => self.manifests.cached(permit, view, &entry.digest).await?,
+        };
+        Some(CachedCopy { view: Arc::clone(view), entry, manifest })
+    }
+
+    /// The fresh entry of the first upstream that has a tag, by the `answers` of each upstream of the permit.
+    pub(super) fn fresh_entry<'a>(
+        &self,
+        permit: &'a Permit,
+        answers: impl Iterator<Item = TagAnswers>,
+        now: Timestamp,
+    ) -> Option<FreshEntry<'a>> {
+        let (mut oldest, mut is_recheck_due) = (Duration::ZERO, false);
+        for (view, answers) in permit.registry().upstreams.iter().zip(answers) {
+            let validity = view.upstream.settings.validity;
+            if let Some(absence) = absence(permit, view, &answers) {
+                oldest = oldest.max(now.since(absence.asked_at));
+                is_recheck_due |= now.since(absence.asked_at) >= absence.pause(validity);
+                continue;
+            }
+            let entry = answers.entry?;
+            let status = self.fresh_status(view, permit.repository(), &entry, now)?;
+            // Pulls through another registry keep the entry fresh, but do not ask the higher upstreams of this one.
+            let were_asked = oldest < validity || validity.is_zero() || status == CacheStatus::Stretched;
+            return were_asked.then_some(FreshEntry { view, entry, status, is_recheck_due });
+        }
+        None
+    }
+
+    /// The status with which an entry is served without a request to its upstream, if it may be.
     pub(super) fn fresh_status(
         &self,
         view: &UpstreamView,
@@ -126,6 +174,9 @@ impl CachedCopies {
         now: Timestamp,
     ) -> Option<CacheStatus> {
         let settings = &view.upstream.settings;
+        if entry.upstream_epoch != view.upstream.epoch || settings.was_rotated_after(entry.checked_at) {
+            return None;
+        }
         // The deleted image may be the one that the tag named, and the tag names another one by now.
         let deleted_at = self.metadata.failures.image_deleted_at(view, repository);
         if deleted_at.is_some_and(|at| at >= entry.checked_at)
@@ -147,52 +198,4 @@ impl CachedCopies {
             Freshness::Expired => None,
         }
     }
-
-    /// The copy of a tag that may be served now, or while its upstream is unavailable.
-    async fn usable_copy(&self, permit: &Permit, cached: &CachedTag) -> Option<CachedCopy> {
-        let view = source(permit, cached)?;
-        let settings = &view.upstream.settings;
-        let now = self.clock.now();
-        if cached.entry.freshness(now, settings.validity, settings.stale_if_error) == Freshness::Expired {
-            return None;
-        }
-        if cached.entry.gone_since.is_some_and(|since| must_not_serve(view, since, now)) {
-            return None;
-        }
-        let manifest = self.load(permit, view, &cached.entry.digest, Consistency::Local).await?;
-        Some(CachedCopy { view: Arc::clone(view), entry: cached.entry.clone(), manifest })
-    }
-
-    /// A manifest that was cached from this upstream, or `None`.
-    pub(super) async fn load(
-        &self,
-        permit: &Permit,
-        view: &Arc<UpstreamView>,
-        digest: &Digest,
-        consistency: Consistency,
-    ) -> Option<Manifest> {
-        let (metadata, repository) = (&self.metadata, permit.repository());
-        let content = match metadata.cached(view, repository, digest) {
-            Some(content) => Some(content),
-            None => metadata.look_up_at(view, repository, digest, consistency).await.ok()?,
-        };
-        match content {
-            Some(content) => self.manifests.load(digest, &content).await,
-            None => self.manifests.copy(permit.group(), view, repository, digest).await,
-        }
-    }
-}
-
-/// The upstream that a cached tag came from, if the pull may use it.
-fn source<'a>(permit: &'a Permit, cached: &CachedTag) -> Option<&'a Arc<UpstreamView>> {
-    permit.registry().upstream(cached.upstream).filter(|view| cached.entry.upstream_epoch == view.upstream.epoch)
-}
-
-/// The same, if the tag was recorded under the current routing. After a change of the rules, the order or another upstream,
-/// the upstreams are asked again, and the copy is only served while they fail.
-pub(super) fn routed<'a>(permit: &'a Permit, cached: &CachedTag) -> Option<&'a Arc<UpstreamView>> {
-    let registry = permit.registry();
-    // Routing does not apply if the client names the upstream.
-    let routed = cached.routing == registry.registry.routing || matches!(registry.scope, TagScope::Upstream(_));
-    source(permit, cached).filter(|_| routed)
 }

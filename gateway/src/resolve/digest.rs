@@ -6,17 +6,17 @@ use std::time::Duration;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::ContentKind;
-use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_proto::domain::image::Reference;
 use tracing::warn;
 
 use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
 use crate::cache_status::CacheStatus;
 use crate::concurrency::Requesters;
 use crate::fetch::error::FetchError;
-use crate::fetch::in_order::{InOrder, NamedBy};
-use crate::fetch::manifests::{Manifest, ManifestCoordination, Manifests, entry_of};
+use crate::fetch::in_order::{NamedBy, ask_in_order};
+use crate::fetch::manifests::{Manifests, entry_of};
 use crate::meta::snapshot::UpstreamView;
-use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
+use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache, RequestKey};
 use crate::policy::Permit;
 use crate::single_flight::SingleFlight;
 use crate::upstream::deadline::Deadline;
@@ -29,7 +29,7 @@ pub(super) struct DigestResolver {
     clock: Arc<dyn Clock>,
     /// How long one upstream may take to answer.
     timeout: Duration,
-    running: SingleFlight<(LookupKey, RepositoryName, Digest), ResolveResult>,
+    running: SingleFlight<LookupKey, ResolveResult>,
 }
 
 impl DigestResolver {
@@ -53,20 +53,26 @@ impl DigestResolver {
     pub(super) async fn resolve(self: &Arc<Self>, permit: &Permit, digest: &Digest) -> ResolveResult {
         for view in &permit.registry().upstreams {
             if let Some(content) = self.metadata.cached(view, permit.repository(), digest)
-                && let Some(resolved) = self.load_cached(view, digest, &content).await
+                && let Some(resolved) = self.load_cached(permit, view, digest, &content).await
             {
                 return Ok(resolved);
             }
         }
-        let key = (LookupKey::new(permit, self.metadata.generation()), permit.repository().clone(), *digest);
+        let key = LookupKey::new(permit, Reference::Digest(*digest), self.metadata.generation());
         let (digests, requester) = (Arc::clone(self), permit.requester());
         let (permit, digest) = (permit.clone(), *digest);
         let look_up = move |requesters| async move { digests.look_up(&permit, &digest, &requesters).await };
         joined_result(self.running.run_for(requester, key, look_up).await)
     }
 
-    async fn load_cached(&self, view: &UpstreamView, digest: &Digest, content: &AccessibleContent) -> Option<Resolved> {
-        let manifest = self.manifests.load(digest, content).await?;
+    async fn load_cached(
+        &self,
+        permit: &Permit,
+        view: &UpstreamView,
+        digest: &Digest,
+        content: &AccessibleContent,
+    ) -> Option<Resolved> {
+        let manifest = self.manifests.load(view, permit.repository(), digest, content).await?;
         Some(Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Hit, age: None })
     }
 
@@ -81,7 +87,7 @@ impl DigestResolver {
             }
         };
         for (view, content) in &lookup.known {
-            if let Some(resolved) = self.load_cached(view, digest, content).await {
+            if let Some(resolved) = self.load_cached(permit, view, digest, content).await {
                 return Ok(resolved);
             }
         }
@@ -91,81 +97,39 @@ impl DigestResolver {
                 return Ok(Resolved { manifest, upstream: view.upstream.id, status, age: None });
             }
         }
-        // First the upstreams whose manifests reference the digest or that served it before, then the others in order.
-        let mut referencing = self.metadata.named(registry, repository, digest);
-        if referencing.is_empty() {
-            referencing = lookup.named;
+        let candidates = self.metadata.likely_first(registry, repository, digest, &lookup);
+        let found =
+            ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters)).await;
+        if let Err(FetchError::NotFound) = found {
+            self.metadata.note_missing(registry, repository, digest, ContentKind::Manifest, self.clock.now());
         }
-        let mut candidates: Vec<Arc<UpstreamView>> = referencing.iter().map(|(view, _)| Arc::clone(view)).collect();
-        candidates.extend(lookup.known.into_iter().map(|(view, _)| view));
-        // The other upstreams are asked too: an index of one upstream must not hide a manifest of another one.
-        for view in &registry.upstreams {
-            if !candidates.iter().any(|candidate| candidate.upstream.id == view.upstream.id) {
-                candidates.push(Arc::clone(view));
-            }
-        }
-        let result = self.ask_upstreams(permit, digest, &candidates, requesters).await;
-        if let Err(FetchError::NotFound) = result {
-            for (view, _) in referencing.iter().filter(|(_, child)| child.kind == ContentKind::Manifest) {
-                self.metadata.failures.remember_deleted_image(view, repository, self.clock.now());
-            }
-        }
-        result
+        found
     }
 
-    async fn ask_upstreams(
-        &self,
-        permit: &Permit,
-        digest: &Digest,
-        candidates: &[Arc<UpstreamView>],
-        requesters: &Requesters,
-    ) -> ResolveResult {
-        let (failures, repository, reference) =
-            (&self.metadata.failures, permit.repository(), Reference::Digest(*digest));
-        let mut order = InOrder::new(NamedBy::Digest);
-        for view in candidates {
-            if failures.not_here(view, repository, &reference).is_some() {
-                continue;
-            }
-            let answer = self.request_digest(permit, view, digest, requesters).await;
-            if let Ok(UpstreamAnswer::NotHere(not_here)) = &answer {
-                failures.remember_not_here(view, repository, &reference, *not_here);
-            }
-            if let Some(found) = order.decide(view, answer) {
-                let (upstream, status) = (view.upstream.id, CacheStatus::Miss);
-                return found.map(|manifest| Resolved { manifest, upstream, status, age: None });
-            }
-        }
-        Err(order.end())
-    }
-
-    async fn request_digest(
+    async fn ask(
         &self,
         permit: &Permit,
         view: &Arc<UpstreamView>,
         digest: &Digest,
         requesters: &Requesters,
-    ) -> Result<UpstreamAnswer<Manifest>, FetchError> {
-        let deadline = &Deadline::of(requesters, self.timeout);
-        let entry = entry_of(view, permit.repository(), Reference::Digest(*digest));
-        let mut is_retry = false;
-        let mut lease = loop {
-            match self.manifests.coordinate(view, &entry, deadline).await? {
-                ManifestCoordination::Leased(lease) | ManifestCoordination::LeasedAfterWait(lease) => {
-                    break Some(lease);
-                }
-                ManifestCoordination::Unrecorded => break None,
-                ManifestCoordination::Stored(content) => {
-                    self.metadata.insert(view, permit.repository(), digest, content.clone());
-                    match self.manifests.load(digest, &content).await {
-                        Some(manifest) => return Ok(UpstreamAnswer::Here(manifest)),
-                        // The next lease replaces the object that could not be loaded.
-                        None if !is_retry => is_retry = true,
-                        None => break None,
-                    }
-                }
-            }
-        };
-        self.manifests.fetch(permit.group(), view, &entry, &mut lease, |_| None, deadline).await
+    ) -> Result<UpstreamAnswer<Resolved>, FetchError> {
+        let (metadata, repository, reference) = (&self.metadata, permit.repository(), Reference::Digest(*digest));
+        let is_named = metadata.descriptor(view, repository, digest).is_some();
+        let key =
+            RequestKey { entry: entry_of(view, repository, reference.clone()), kind: ContentKind::Manifest, is_named };
+        if let Some(Ok(miss)) = metadata.failures.get(view, &key) {
+            return Ok(UpstreamAnswer::NotHere(miss));
+        }
+        let deadline = Deadline::of(requesters, self.timeout);
+        let answer = self.manifests.request(permit, view, reference, &deadline).await?.get(|_| None, false).await?;
+        if let UpstreamAnswer::NotHere(miss) = answer {
+            metadata.failures.insert(view, key, Ok(miss));
+        }
+        Ok(answer.map(|manifest| Resolved {
+            manifest,
+            upstream: view.upstream.id,
+            status: CacheStatus::Miss,
+            age: None,
+        }))
     }
 }

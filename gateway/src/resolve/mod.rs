@@ -3,16 +3,14 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | `mod.rs` | the entry point; how many background requests for tags run at once |
-//! | `tag` | whether a tag is served from the cache, fresh or stale, or an upstream is asked first |
-//! | `cached_copy` | whether the copy of a tag is fresh or stale, and how long it is served after the upstream deleted the tag |
-//! | `upstream_lookup` | the order of upstreams for a tag: when the next one is asked, when a stale copy is served |
+//! | `tag` | whether a tag is served from the cache, fresh or stale, or an upstream is asked first; the forecast of `explain` |
+//! | `cached_copy` | which copy of a tag counts, whether it is fresh or stale, and how long it is served after the upstream deleted the tag |
+//! | `upstream_lookup` | the lookup of a tag at all upstreams: when a stale copy is served instead |
 //! | `tag_request` | how one upstream is asked for a tag: not at all, by HEAD or by GET |
-//! | `tag_lookup` | the state of one lookup: its deadline for each upstream, and what is recorded as its result |
 //! | `refresh_ahead` | when a tag in use is refreshed in the background, before its validity ends |
 //! | `higher_upstreams` | when upstreams that did not have a tag are asked again, while a lower one serves it |
-//! | `digest` | manifests by digest: the order of upstreams; never stale |
+//! | `digest` | manifests by digest: never stale |
 //! | `result` | what a resolution returns, and which lookups may share a result |
-//! | `forecast` | predicts which upstream a pull of a tag would ask, without a request (`explain`) |
 //!
 //! The age at which a tag is stale or expired, and how long an upstream without the tag is left alone, are computed in
 //! `proto::domain::entry`. The defaults (`TAG_VALIDITY_DEFAULT`, `STALE_IF_ERROR_DEFAULT`) are in `proto::domain::limits`.
@@ -21,12 +19,10 @@
 
 mod cached_copy;
 mod digest;
-mod forecast;
 mod higher_upstreams;
 mod refresh_ahead;
 mod result;
 mod tag;
-mod tag_lookup;
 mod tag_request;
 mod upstream_lookup;
 
@@ -43,16 +39,15 @@ use crate::fetch::FetchContext;
 use crate::fetch::manifests::Manifests;
 use crate::policy::Permit;
 use crate::remembered::Remembered;
+use crate::single_flight::SingleFlight;
 use cached_copy::CachedCopies;
 use digest::DigestResolver;
-use forecast::Forecaster;
-pub use forecast::PullForecast;
 use higher_upstreams::HigherUpstreams;
 use refresh_ahead::RefreshAhead;
 use result::ResolveResult;
 pub use result::Resolved;
+pub use tag::PullForecast;
 use tag::TagResolver;
-use tag_lookup::RequiredFreshness;
 use upstream_lookup::UpstreamLookups;
 
 /// Maximum number of tags whose last refresh ahead is recorded: about as many as are pulled in a tenth of a day.
@@ -78,24 +73,15 @@ impl Resolver {
     pub fn new(context: &FetchContext, manifest_memory: u64) -> Self {
         let manifests = Arc::new(Manifests::new(context, manifest_memory));
         let FetchContext { client, metadata, session, clock, timeouts, metrics, tasks, .. } = context.clone();
-        let copies = Arc::new(CachedCopies::new(
-            Arc::clone(&client),
-            Arc::clone(&metadata),
-            Arc::clone(&manifests),
-            Arc::clone(&clock),
-        ));
-        let lookups = Arc::new(UpstreamLookups::new(
-            Arc::clone(&client),
-            Arc::clone(&metadata),
-            Arc::clone(&manifests),
-            Arc::clone(&clock),
-            Arc::clone(&copies),
-            timeouts.answer,
-        ));
+        let timeout = timeouts.answer;
+        let digests = DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), Arc::clone(&clock), timeout);
+        let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        let copies = Arc::new(CachedCopies { client: Arc::clone(&client), metadata, manifests, clock });
+        let lookups =
+            Arc::new(UpstreamLookups { copies: Arc::clone(&copies), timeout, running: SingleFlight::default() });
         let permits = ConcurrencyLimits::new(BACKGROUND_REQUESTS_MAX, BACKGROUND_REQUESTS_MAX);
         let refresh_ahead = Arc::new(RefreshAhead {
-            client: Arc::clone(&client),
-            copies: Arc::clone(&copies),
+            client,
             lookups: Arc::clone(&lookups),
             session,
             metrics: metrics.clone(),
@@ -103,27 +89,14 @@ impl Resolver {
             permits: permits.clone(),
             refreshed: Cache::new(REFRESHES_IN_MEMORY),
         });
-        let higher_upstreams = Arc::new(HigherUpstreams {
-            client,
-            metadata: Arc::clone(&metadata),
-            manifests: Arc::clone(&manifests),
-            lookups: Arc::clone(&lookups),
-            timeout: timeouts.answer,
-            tasks,
-            permits,
-        });
-        let digests =
-            DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), Arc::clone(&clock), timeouts.answer);
-        let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        let higher_upstreams = Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks, permits });
         let tags = TagResolver {
-            metadata,
-            manifests,
-            clock,
             metrics,
             copies,
             lookups,
             refresh_ahead,
             higher_upstreams,
+            running_reads: SingleFlight::default(),
             stale_timeout: timeouts.stale,
             slow_lookups,
         };
@@ -142,15 +115,14 @@ impl Resolver {
     /// Resolves a reference, with requests to the upstreams if necessary.
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
         match reference {
-            Reference::Tag(tag) => self.tags.resolve(permit, tag, RequiredFreshness::Fresh).await,
+            Reference::Tag(tag) => self.tags.resolve(permit, tag, None).await,
             Reference::Digest(digest) => self.digests.resolve(permit, digest).await,
         }
     }
 
     /// Resolves a tag that an upstream has confirmed within `age`, whatever its validity is.
     pub async fn recent_tag(&self, permit: &Permit, tag: &Tag, age: Duration) -> ResolveResult {
-        let required = RequiredFreshness::NewerThan(self.tags.clock.now().before(age));
-        self.tags.resolve(permit, tag, required).await
+        self.tags.resolve(permit, tag, Some(self.tags.copies.clock.now().before(age))).await
     }
 
     /// Fetches a manifest that is no longer stored, although it may still be in memory.
@@ -160,7 +132,6 @@ impl Resolver {
 
     /// Predicts a pull of a tag.
     pub async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
-        let TagResolver { metadata, copies, lookups, .. } = &self.tags;
-        Forecaster { metadata, copies, lookups }.forecast(permit, tag).await
+        self.tags.forecast(permit, tag).await
     }
 }

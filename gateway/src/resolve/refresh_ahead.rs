@@ -14,23 +14,21 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_proto::domain::entry::TagEntry;
-use roadstead_proto::domain::query::Consistency;
+use roadstead_proto::domain::entry::{EntryRef, TagEntry};
+use roadstead_proto::domain::image::{Reference, Tag};
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::time::Timestamp;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::cached_copy::{CachedCopies, CachedCopy};
-use super::tag_lookup::RequiredFreshness;
 use super::upstream_lookup::UpstreamLookups;
 use crate::cache::Cache;
 use crate::cache_status::CacheStatus;
 use crate::concurrency::ConcurrencyLimits;
 use crate::fetch::error::FetchError;
+use crate::fetch::manifests::entry_of;
 use crate::lease::Session;
 use crate::meta::snapshot::UpstreamView;
-use crate::metadata_cache::TagName;
 use crate::metrics::Metrics;
 use crate::policy::Permit;
 use crate::upstream::UpstreamClient;
@@ -50,7 +48,7 @@ fn due_from(validity: Duration, jitter: u32) -> Duration {
 }
 
 /// A number below 1,000 that is fixed for one gateway and one confirmation of a tag.
-fn jitter(name: &TagName, gateway: &str, confirmed: Timestamp) -> u32 {
+fn jitter(name: &EntryRef, gateway: &str, confirmed: Timestamp) -> u32 {
     let mut hasher = DefaultHasher::new();
     (name, gateway, confirmed).hash(&mut hasher);
     u32::try_from(hasher.finish() % 1000).unwrap_or_default()
@@ -59,14 +57,13 @@ fn jitter(name: &TagName, gateway: &str, confirmed: Timestamp) -> u32 {
 /// Refreshes tags before their validity ends.
 pub(super) struct RefreshAhead {
     pub(super) client: Arc<UpstreamClient>,
-    pub(super) copies: Arc<CachedCopies>,
     pub(super) lookups: Arc<UpstreamLookups>,
     pub(super) session: Arc<Session>,
     pub(super) metrics: Metrics,
     pub(super) tasks: TaskTracker,
     pub(super) permits: ConcurrencyLimits<GroupId>,
     /// Tags that were refreshed, with the time of the confirmation that was due.
-    pub(super) refreshed: Cache<TagName, Timestamp>,
+    pub(super) refreshed: Cache<EntryRef, Timestamp>,
 }
 
 impl RefreshAhead {
@@ -74,7 +71,7 @@ impl RefreshAhead {
     pub(super) fn refresh_if_due(
         self: &Arc<Self>,
         permit: &Permit,
-        name: &TagName,
+        tag: &Tag,
         view: &Arc<UpstreamView>,
         entry: &TagEntry,
         now: Timestamp,
@@ -88,6 +85,7 @@ impl RefreshAhead {
         }
         let validity = self.client.validity(view, entry.checked_at, now);
         let gateway = &self.session.gateway().0;
+        let name = &entry_of(view, permit.repository(), Reference::Tag(tag.clone()));
         let was_tried = self.refreshed.get(name).is_some_and(|confirmed| confirmed == entry.checked_at);
         if was_tried
             || age < due_from(validity, jitter(name, gateway, entry.checked_at))
@@ -98,20 +96,18 @@ impl RefreshAhead {
         // If all permits are in use, a later pull tries again.
         let Some(running) = self.permits.try_take(&permit.group()) else { return };
         self.refreshed.insert(name.clone(), entry.checked_at);
-        let (refresh_ahead, permit, name) = (Arc::clone(self), permit.clone(), name.clone());
-        let (view, entry) = (Arc::clone(view), entry.clone());
+        let (refresh_ahead, permit, tag, confirmed) = (Arc::clone(self), permit.clone(), tag.clone(), entry.checked_at);
         self.tasks.spawn(async move {
             let _running = running;
-            refresh_ahead.refresh(&permit, &name, view, entry).await;
+            refresh_ahead.refresh(&permit, &tag, confirmed).await;
         });
     }
 
-    async fn refresh(&self, permit: &Permit, name: &TagName, view: Arc<UpstreamView>, entry: TagEntry) {
-        let Some(manifest) = self.copies.load(permit, &view, &entry.digest, Consistency::Local).await else { return };
-        let required = RequiredFreshness::NewerThan(entry.checked_at);
-        let copy = Arc::new(CachedCopy { view, entry, manifest });
-        let Ok((outcome, _)) = self.lookups.join(permit, name, Some(copy), required).await else { return };
-        let outcome = match outcome.as_ref().map(|resolved| resolved.status) {
+    async fn refresh(&self, permit: &Permit, tag: &Tag, confirmed: Timestamp) {
+        let state = self.lookups.copies.read(permit, tag).await;
+        // The record of a confirmation is a little later than the confirmation itself.
+        let newer_than = confirmed.after(self.lookups.copies.clock.now().since(confirmed) / 2);
+        let outcome = match self.lookups.join(permit, &state, Some(newer_than)).await.map(|resolved| resolved.status) {
             Ok(CacheStatus::Revalidated) => "same",
             Ok(CacheStatus::Miss | CacheStatus::KnownDigest) => "moved",
             Ok(CacheStatus::Stale { reason: "not-found", .. })
@@ -119,7 +115,7 @@ impl RefreshAhead {
             Ok(CacheStatus::Stale { .. }) | Err(_) => "failed",
             Ok(CacheStatus::Hit | CacheStatus::Stretched | CacheStatus::Copied | CacheStatus::Collapsed) => "elsewhere",
         };
-        debug!(repository = %name.repository, tag = %name.tag, outcome, "tag refreshed ahead");
+        debug!(repository = %permit.repository(), %tag, outcome, "tag refreshed ahead");
         self.metrics.refreshed(outcome);
     }
 }
@@ -127,14 +123,13 @@ impl RefreshAhead {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use roadstead_proto::domain::registry::RegistryId;
+    use roadstead_proto::domain::registry::UpstreamId;
 
     use super::*;
-    use crate::meta::snapshot::TagScope;
 
-    fn name(tag: u32) -> TagName {
-        let tag = format!("v{tag}").parse().unwrap();
-        TagName { scope: TagScope::Registry(RegistryId(1)), repository: "a".parse().unwrap(), tag }
+    fn name(tag: u32) -> EntryRef {
+        let reference = format!("v{tag}").parse().unwrap();
+        EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference }
     }
 
     #[test]

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use roadstead_proto::domain::epoch::{Epoch, Revision};
+use roadstead_proto::domain::image::{Reference, RepositoryName};
 use roadstead_proto::domain::registry::UpstreamId;
 
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifest;
-use crate::meta::snapshot::TagScope;
 use crate::metadata_cache::CacheGeneration;
 use crate::policy::Permit;
 use crate::single_flight::{Abandoned, FlightRole};
@@ -33,20 +33,21 @@ pub(super) type ResolveResult = Result<Resolved, FetchError>;
 /// of an upstream, and a purge.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct LookupKey {
-    scope: TagScope,
     routing: Revision,
-    /// The newest of the upstreams' epochs.
-    epoch: Epoch,
+    upstreams: Vec<(UpstreamId, Epoch)>,
+    repository: RepositoryName,
+    reference: Reference,
     generation: CacheGeneration,
 }
 
 impl LookupKey {
-    pub(super) fn new(permit: &Permit, generation: CacheGeneration) -> Self {
+    pub(super) fn new(permit: &Permit, reference: Reference, generation: CacheGeneration) -> Self {
         let registry = permit.registry();
         Self {
-            scope: registry.scope,
             routing: registry.registry.routing,
-            epoch: registry.upstreams.iter().map(|view| view.upstream.epoch).max().unwrap_or(Epoch(0)),
+            upstreams: registry.upstreams.iter().map(|view| (view.upstream.id, view.upstream.epoch)).collect(),
+            repository: permit.repository().clone(),
+            reference,
             generation,
         }
     }

@@ -7,101 +7,159 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::image::Tag;
+use roadstead_proto::domain::entry::{Freshness, TagEntry};
+use roadstead_proto::domain::image::{Reference, Tag};
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_proto::domain::time::Timestamp;
 
-use super::cached_copy::{CachedCopies, CachedCopy, TagState, age, routed};
+use super::cached_copy::{CachedCopies, CachedCopy, FreshEntry, TagState, absence};
 use super::higher_upstreams::HigherUpstreams;
 use super::refresh_ahead::RefreshAhead;
-use super::result::{ResolveResult, Resolved, joined_result};
-use super::tag_lookup::RequiredFreshness;
+use super::result::{LookupKey, ResolveResult, Resolved};
 use super::upstream_lookup::UpstreamLookups;
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::FetchError;
-use crate::fetch::manifests::Manifests;
-use crate::metadata_cache::{MetadataCache, TagName};
+use crate::fetch::manifests::{Manifest, entry_of};
+use crate::metadata_cache::RequestKey;
 use crate::metrics::Metrics;
 use crate::policy::Permit;
 use crate::remembered::Remembered;
+use crate::single_flight::SingleFlight;
 use crate::upstream::error::UpstreamFault;
+
+/// The predicted outcome of a pull.
+#[derive(Debug, Clone, Default)]
+pub struct PullForecast {
+    /// The upstream that would be asked first. `None` if no request is needed.
+    pub asks: Option<UpstreamId>,
+    /// The cached copy with its upstream and how it may be used. `None` for a fresh copy while a higher upstream has yet to be asked.
+    pub copy: Option<(Freshness, UpstreamId, TagEntry)>,
+    /// The upstreams whose last answer was "not here".
+    pub not_here: Vec<UpstreamId>,
+}
 
 /// Resolves tags.
 pub(super) struct TagResolver {
-    pub(super) metadata: Arc<MetadataCache>,
-    pub(super) manifests: Arc<Manifests>,
-    pub(super) clock: Arc<dyn Clock>,
     pub(super) metrics: Metrics,
     pub(super) copies: Arc<CachedCopies>,
     pub(super) lookups: Arc<UpstreamLookups>,
     pub(super) refresh_ahead: Arc<RefreshAhead>,
     pub(super) higher_upstreams: Arc<HigherUpstreams>,
+    pub(super) running_reads: SingleFlight<LookupKey, Arc<TagState>>,
     /// How long a request that holds a stale copy waits for an upstream.
     pub(super) stale_timeout: Duration,
     /// Tags whose upstream lookup took longer than that. Requests for such a tag get the stale copy at once.
-    pub(super) slow_lookups: Remembered<TagName, ()>,
+    pub(super) slow_lookups: Remembered<LookupKey, ()>,
 }
 
 impl TagResolver {
     pub(super) fn in_memory(&self, permit: &Permit, tag: &Tag) -> Option<Resolved> {
-        let (scope, repository) = (permit.registry().scope, permit.repository());
-        let name = TagName { scope, repository: repository.clone(), tag: tag.clone() };
-        let cached = self.metadata.cached_tag(&name)?;
-        let view = routed(permit, &cached)?;
-        let now = self.clock.now();
-        let status = self.copies.fresh_status(view, permit.repository(), &cached.entry, now)?;
-        let digest = &cached.entry.digest;
-        let manifest = self.manifests.in_memory(digest, &self.metadata.cached(view, repository, digest)?)?;
-        self.refresh_ahead.refresh_if_due(permit, &name, view, &cached.entry, now);
-        self.higher_upstreams.recheck_if_due(permit, &name, &cached, now);
-        Some(Resolved { manifest, upstream: view.upstream.id, status, age: Some(age(&cached.entry, now)) })
+        let (CachedCopies { metadata, manifests, clock, .. }, repository) = (&*self.copies, permit.repository());
+        let answers = permit.registry().upstreams.iter().map(|view| metadata.tag(view, repository, tag).get());
+        let now = clock.now();
+        let fresh = self.copies.fresh_entry(permit, answers, now)?;
+        let digest = &fresh.entry.digest;
+        let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
+        Some(self.serve_fresh(permit, tag, &fresh, manifest, now))
     }
 
-    pub(super) async fn resolve(&self, permit: &Permit, tag: &Tag, required: RequiredFreshness) -> ResolveResult {
-        let outcome = self.fresh_or_stale(permit, tag, required).await;
-        if let Ok(Resolved { status: CacheStatus::Stale { reason, .. }, .. }) = &outcome {
+    fn serve_fresh(
+        &self,
+        permit: &Permit,
+        tag: &Tag,
+        fresh: &FreshEntry<'_>,
+        manifest: Manifest,
+        now: Timestamp,
+    ) -> Resolved {
+        let FreshEntry { view, ref entry, status, is_recheck_due } = *fresh;
+        self.refresh_ahead.refresh_if_due(permit, tag, view, entry, now);
+        if is_recheck_due {
+            self.higher_upstreams.recheck(permit, tag, now);
+        }
+        Resolved { manifest, upstream: view.upstream.id, status, age: Some(now.since(entry.checked_at)) }
+    }
+
+    /// The fresh entry of a tag that was read, if its manifest is cached.
+    async fn fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
+        state.copy.as_ref()?;
+        let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get()).collect();
+        let fresh = self.copies.fresh_entry(permit, answers.into_iter(), self.copies.clock.now())?;
+        let copy = self.copies.load(permit, state, fresh.view, fresh.entry.clone()).await?;
+        Some((fresh, copy.manifest))
+    }
+
+    /// Resolves a tag. Confirmations up to `newer_than` do not count.
+    pub(super) async fn resolve(&self, permit: &Permit, tag: &Tag, newer_than: Option<Timestamp>) -> ResolveResult {
+        let key = LookupKey::new(permit, Reference::Tag(tag.clone()), self.copies.metadata.generation());
+        let (copies, reader, name) = (Arc::clone(&self.copies), permit.clone(), tag.clone());
+        let read = self.running_reads.run(key.clone(), move || async move { copies.read(&reader, &name).await });
+        let (state, _) = read.await.map_err(|_| FetchError::Abandoned)?;
+        if let Some((fresh, manifest)) = self.fresh(permit, &state).await
+            && Some(fresh.entry.checked_at) > newer_than
+        {
+            return Ok(self.serve_fresh(permit, tag, &fresh, manifest, self.copies.clock.now()));
+        }
+        let stale = async {
+            let reason = self.waited_enough(permit, key, state.copy.as_ref()?).await;
+            // Another gateway may have replaced the copy meanwhile.
+            Some(self.copies.usable_copy(permit, &state).await?.stale(reason, self.copies.clock.now()))
+        };
+        let resolved = tokio::select! {
+            biased;
+            Some(stale) = stale => stale,
+            found = self.lookups.join(permit, &state, newer_than) => found?,
+        };
+        if let CacheStatus::Stale { reason, .. } = resolved.status {
             self.metrics.served_stale(reason);
         }
-        outcome
+        Ok(resolved)
     }
 
-    async fn fresh_or_stale(&self, permit: &Permit, tag: &Tag, required: RequiredFreshness) -> ResolveResult {
-        let name =
-            TagName { scope: permit.registry().scope, repository: permit.repository().clone(), tag: tag.clone() };
-        let copy = match self.copies.state(permit, &name).await.map_err(|_| FetchError::Abandoned)? {
-            TagState::Fresh(resolved, view, entry) if !required.accepts(&entry) => {
-                Arc::new(CachedCopy { view, entry, manifest: resolved.manifest })
+    /// Returns when a request with a stale copy no longer waits for the upstream lookup, with the reason.
+    async fn waited_enough(&self, permit: &Permit, key: LookupKey, copy: &CachedCopy) -> &'static str {
+        if self.slow_lookups.get(&key).is_none() {
+            tokio::time::sleep(self.stale_timeout).await;
+            // If requests wait for their turn in this gateway, the upstream may not be slow.
+            let has_queue = || self.copies.client.has_queue(permit.group(), &copy.view);
+            if has_queue() {
+                tokio::time::sleep(self.stale_timeout).await;
             }
-            TagState::Fresh(resolved, view, entry) => {
-                self.refresh_ahead.refresh_if_due(permit, &name, &view, &entry, self.clock.now());
-                return Ok(*resolved);
+            if has_queue() {
+                return UpstreamFault::QueueFull.reason();
             }
-            TagState::Missing => {
-                return joined_result(self.lookups.join(permit, &name, None, required).await);
+            self.slow_lookups.insert(key, (), limits::FAULT_TTL);
+        }
+        UpstreamFault::Timeout(self.stale_timeout).reason()
+    }
+
+    /// Takes the steps of a pull, and stops before the first request to an upstream.
+    pub(super) async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
+        let (copies, repository) = (&self.copies, permit.repository());
+        let (state, mut forecast) = (copies.read(permit, tag).await, PullForecast::default());
+        if self.fresh(permit, &state).await.is_none() {
+            forecast.asks = self.lookups.first_request(permit, &state).await;
+        }
+        let mut delivered = None;
+        for (view, cached) in &state.upstreams {
+            let (answers, key) = (cached.get(), entry_of(view, repository, Reference::Tag(tag.clone())));
+            let recent = copies.metadata.failures.get(view, &RequestKey::of_tag(key));
+            if absence(permit, view, &answers).is_some() || matches!(recent, Some(Ok(_))) {
+                forecast.not_here.push(view.upstream.id);
             }
-            TagState::Stale(copy) => copy,
+            delivered = delivered.or(answers.entry.map(|entry| (view, entry)));
+        }
+        forecast.copy = match state.copy.clone() {
+            Some(CachedCopy { view, entry, .. }) => {
+                match copies.fresh_status(&view, repository, &entry, copies.clock.now()) {
+                    Some(_) => forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry)),
+                    None => Some((Freshness::Stale, view.upstream.id, entry)),
+                }
+            }
+            None => delivered
+                .filter(|(view, entry)| entry.upstream_epoch == view.upstream.epoch)
+                .map(|(view, entry)| (Freshness::Expired, view.upstream.id, entry)),
         };
-        let timeout = self.stale_timeout;
-        let reason = UpstreamFault::Timeout(timeout).reason();
-        if self.slow_lookups.get(&name).is_some() {
-            return Ok(copy.resolved(reason, self.clock.now()));
-        }
-        let (lookups, stale) = (&self.lookups, Some(Arc::clone(&copy)));
-        let mut lookup = std::pin::pin!(lookups.join(permit, &name, stale, required));
-        if let Ok(result) = tokio::time::timeout(timeout, &mut lookup).await {
-            return joined_result(result);
-        }
-        // If requests wait for their turn in this gateway, the upstream may not be slow.
-        let has_queue = || lookups.requests.client.has_queue(permit.group(), &copy.view);
-        if has_queue()
-            && let Ok(result) = tokio::time::timeout(timeout, &mut lookup).await
-        {
-            return joined_result(result);
-        }
-        if has_queue() {
-            return Ok(copy.resolved(UpstreamFault::QueueFull.reason(), self.clock.now()));
-        }
-        self.slow_lookups.insert(name.clone(), (), limits::FAULT_TTL);
-        Ok(copy.resolved(reason, self.clock.now()))
+        forecast
     }
 }

@@ -1,213 +1,182 @@
 //! Asks one upstream for a tag, with the cheapest request that gives a correct answer. The cluster sends one request per
 //! (upstream, repository, tag).
 
-use std::sync::Arc;
+use std::time::Duration;
 
-use roadstead_proto::domain::entry::{EntryRef, TagEntry};
+use roadstead_proto::domain::digest::Digest;
+use roadstead_proto::domain::entry::TagEntry;
+use roadstead_proto::domain::image::Reference;
 use roadstead_proto::domain::lease::TagVerdict;
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::time::Timestamp;
 use tracing::info;
 
-use super::cached_copy::CachedCopies;
-use super::tag_lookup::{RequiredFreshness, TagLookup};
+use super::cached_copy::{CachedCopies, CachedCopy, TagState, is_usable};
+use super::result::Resolved;
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::manifests::{Manifest, ManifestCoordination, Manifests, entry_of};
-use crate::lease::HeldLease;
-use crate::meta::snapshot::UpstreamView;
-use crate::metadata_cache::MetadataCache;
-use crate::upstream::UpstreamClient;
+use crate::fetch::manifests::{ManifestRequest, entry_of};
+use crate::metadata_cache::RequestKey;
+use crate::policy::Permit;
 use crate::upstream::deadline::Deadline;
 use crate::upstream::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use crate::upstream::manifest_requests::{self, FetchedManifest};
 
-/// A manifest and how it was obtained.
-pub(super) type FoundManifest = (Manifest, CacheStatus);
+pub(super) type TagResult = Result<UpstreamAnswer<Resolved>, FetchError>;
 
-/// The result of a HEAD request for a tag.
-enum HeadResult {
-    /// The tag names a cached manifest.
-    Here(FoundManifest),
-    /// The tag names another manifest, or the response has no digest.
-    Other,
-    NotHere(UpstreamMiss),
+/// The request for a tag to one upstream.
+#[derive(Clone, Copy)]
+pub(super) struct TagRequest<'a> {
+    pub(super) copies: &'a CachedCopies,
+    pub(super) permit: &'a Permit,
+    pub(super) state: &'a TagState,
+    /// The position of the upstream in `state`.
+    pub(super) position: usize,
+    /// Confirmations up to this time do not count, although they may be fresh.
+    pub(super) newer_than: Option<Timestamp>,
 }
 
-/// Asks one upstream for a tag.
-pub(super) struct TagRequests {
-    pub(super) client: Arc<UpstreamClient>,
-    pub(super) metadata: Arc<MetadataCache>,
-    pub(super) manifests: Arc<Manifests>,
-    pub(super) copies: Arc<CachedCopies>,
-}
-
-impl TagRequests {
-    /// The answer of an upstream, if no request is needed.
-    pub(super) async fn cached_answer(
-        &self,
-        lookup: &TagLookup<'_>,
-        view: &Arc<UpstreamView>,
-    ) -> Option<Result<UpstreamAnswer<FoundManifest>, FetchError>> {
-        let (metadata, repository) = (&self.metadata, lookup.permit.repository());
-        if let Some(not_here) = metadata.failures.not_here(view, repository, &lookup.reference) {
-            return Some(Ok(UpstreamAnswer::NotHere(not_here)));
-        }
-        if let Some(fault) = metadata.failures.recent_fault(view, repository, &lookup.reference)
-            && (lookup.copy.is_some() || matches!(fault, UpstreamFault::Denied(_)))
-        {
-            return Some(Err(upstream_fault(view, fault)));
-        }
-        self.recorded_manifest(lookup, view, Consistency::Local)
-            .await
-            .map(|manifest| Ok(UpstreamAnswer::Here(manifest)))
+impl TagRequest<'_> {
+    fn key(&self) -> RequestKey {
+        let (view, _) = &self.state.upstreams[self.position];
+        RequestKey::of_tag(entry_of(view, self.permit.repository(), Reference::Tag(self.state.tag.clone())))
     }
 
-    /// Asks one upstream for the tag, with the cheapest request that gives a correct answer.
-    pub(super) async fn ask(
-        &self,
-        lookup: &TagLookup<'_>,
-        view: &Arc<UpstreamView>,
-    ) -> Result<UpstreamAnswer<FoundManifest>, FetchError> {
-        if let Some(answer) = self.cached_answer(lookup, view).await {
+    /// The answer of the upstream, if no request is needed.
+    pub(super) async fn cached_answer(&self) -> Option<TagResult> {
+        if let Some(resolved) = self.fresh_copy().await {
+            return Some(Ok(UpstreamAnswer::Here(resolved)));
+        }
+        let (view, _) = &self.state.upstreams[self.position];
+        match self.copies.metadata.failures.get(view, &self.key())? {
+            Ok(miss) => Some(Ok(UpstreamAnswer::NotHere(miss))),
+            // Without a copy, the pull would fail anyway.
+            Err(fault) => (self.state.copy.is_some() || matches!(fault, UpstreamFault::Denied(_)))
+                .then(|| Err(upstream_fault(view, fault))),
+        }
+    }
+
+    /// The copy of the upstream, if it is fresh enough. Another registry or gateway may have fetched it.
+    pub(super) async fn fresh_copy(&self) -> Option<Resolved> {
+        let ((view, cached), now) = (&self.state.upstreams[self.position], self.copies.clock.now());
+        let entry = cached.get().entry.filter(|entry| Some(entry.checked_at) > self.newer_than)?;
+        let status = self.copies.fresh_status(view, self.permit.repository(), &entry, now)?;
+        Some(self.copies.load(self.permit, self.state, view, entry).await?.resolved(status, now))
+    }
+
+    /// Asks the upstream, unless its answer is cached.
+    pub(super) async fn ask(&self, deadline: &Deadline) -> TagResult {
+        if let Some(answer) = self.cached_answer().await {
             return answer;
         }
-        let (metadata, repository) = (&self.metadata, lookup.permit.repository());
-        let entry = entry_of(view, repository, lookup.reference.clone());
-        let deadline = &lookup.deadline_for(view);
         // Requests to the upstream end at the deadline by themselves. What takes longer is another gateway, the metadata or
         // the store.
-        let answer = deadline.limit(self.request(lookup, view, &entry, deadline)).await;
-        let answer = answer.unwrap_or(Err(FetchError::Elsewhere));
+        let answer = deadline.limit(self.send(deadline)).await.unwrap_or(Err(FetchError::Elsewhere));
+        let (failures, (view, _)) = (&self.copies.metadata.failures, &self.state.upstreams[self.position]);
         match &answer {
-            Ok(UpstreamAnswer::NotHere(not_here)) => {
-                metadata.failures.remember_not_here(view, repository, &lookup.reference, *not_here);
-            }
+            Ok(UpstreamAnswer::NotHere(miss)) => failures.insert(view, self.key(), Ok(*miss)),
             Err(FetchError::Upstream { fault, .. }) if fault.applies_to_others() => {
-                metadata.failures.remember_fault(view, repository, &lookup.reference, fault.clone());
+                failures.insert(view, self.key(), Err(fault.clone()));
             }
             _ => {}
         }
         answer
     }
 
-    /// The metadata record of the tag at this upstream, if it is fresh enough. Another registry or gateway may have
-    /// written it.
-    async fn recorded_manifest(
-        &self,
-        lookup: &TagLookup<'_>,
-        view: &Arc<UpstreamView>,
-        consistency: Consistency,
-    ) -> Option<FoundManifest> {
-        let entry = self.metadata.tag_entry(view, lookup.permit.repository(), lookup.tag, consistency).await?;
-        let status = self.copies.fresh_status(view, lookup.permit.repository(), &entry, lookup.now)?;
-        if !lookup.required.accepts(&entry) {
-            return None;
-        }
-        let manifest = self.copies.load(lookup.permit, view, &entry.digest, consistency).await?;
-        lookup.remember(&self.metadata, view, entry);
-        Some((manifest, status))
-    }
-
-    async fn request(
-        &self,
-        lookup: &TagLookup<'_>,
-        view: &Arc<UpstreamView>,
-        entry: &EntryRef,
-        deadline: &Deadline,
-    ) -> Result<UpstreamAnswer<FoundManifest>, FetchError> {
-        let (mut lease, waited) = match self.manifests.coordinate(view, entry, deadline).await? {
-            ManifestCoordination::Leased(lease) => (Some(lease), false),
-            ManifestCoordination::LeasedAfterWait(lease) => (Some(lease), true),
-            ManifestCoordination::Unrecorded | ManifestCoordination::Stored(_) => (None, false),
-        };
-        // The previous lease holder may have recorded an answer between the first read of the tag and the grant of this
-        // lease, so the tag is read again. No client waits for a refresh ahead, which therefore can use a linearizable
-        // read.
-        let needs_latest = waited || lookup.required != RequiredFreshness::Fresh;
-        let consistency = if needs_latest { Consistency::Linearizable } else { Consistency::Local };
-        if (needs_latest || lease.is_some())
-            && let Some((manifest, _)) = self.recorded_manifest(lookup, view, consistency).await
+    async fn send(&self, deadline: &Deadline) -> TagResult {
+        let Self { copies: CachedCopies { metadata, manifests, .. }, permit, state, position, .. } = *self;
+        let upstream @ (view, _) = &state.upstreams[position];
+        let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
+        // Another gateway may have recorded an answer since the tag was read.
+        if request.is_coordinated()
+            && metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Linearizable).await.is_ok()
+            && let Some(resolved) = self.fresh_copy().await
         {
-            return Ok(UpstreamAnswer::Here((manifest, CacheStatus::Collapsed)));
+            return Ok(UpstreamAnswer::Here(Resolved { status: CacheStatus::Collapsed, age: None, ..resolved }));
         }
         // Registries count GETs of manifests. A HEAD shows whether a GET is needed. It is worthwhile if there is a
         // copy, or if the repository has other cached manifests, one of which the tag may name.
-        if lookup.copy.is_some() || self.metadata.has_manifests(view, lookup.permit.repository()) {
-            match self.head(lookup, view, &mut lease, deadline).await? {
-                HeadResult::Here(manifest) => return Ok(UpstreamAnswer::Here(manifest)),
-                HeadResult::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
-                HeadResult::Other => {}
-            }
+        let answer = if state.copy.is_some() || metadata.has_manifests(view, permit.repository()) {
+            self.head_or_get(&mut request).await
+        } else {
+            self.get(&mut request).await
+        };
+        match &answer {
+            Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
+            Err(error) if error.denial().is_some() => self.record_missing(&mut request, true),
+            _ => {}
         }
-        let verdict = |fetched: &FetchedManifest| Some(lookup.verdict(fetched.digest, fetched.etag.clone()));
-        match self.manifests.fetch(lookup.permit.group(), view, entry, &mut lease, verdict, deadline).await {
-            Err(error) => {
-                if error.denial().is_some() {
-                    self.record_missing(lookup, view, lease, true);
-                }
-                Err(error)
-            }
-            Ok(UpstreamAnswer::NotHere(not_here)) => {
-                self.record_missing(lookup, view, lease, not_here == UpstreamMiss::Forbidden);
-                Ok(UpstreamAnswer::NotHere(not_here))
-            }
-            Ok(UpstreamAnswer::Here(manifest)) => {
-                lookup.remember(&self.metadata, view, lookup.new_entry(view, manifest.digest));
-                Ok(UpstreamAnswer::Here((manifest, CacheStatus::Miss)))
-            }
-        }
+        answer
     }
 
-    /// Sends a HEAD request to find out whether the tag names a cached manifest.
-    async fn head(
-        &self,
-        lookup: &TagLookup<'_>,
-        view: &Arc<UpstreamView>,
-        lease: &mut Option<HeldLease>,
-        deadline: &Deadline,
-    ) -> Result<HeadResult, FetchError> {
-        let repository = lookup.permit.repository();
-        let head = manifest_requests::head(&self.client, view, repository, &lookup.reference, deadline).await;
-        let head = match head.map_err(|fault| upstream_fault(view, fault))? {
+    async fn head_or_get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
+        let (view, cached) = &self.state.upstreams[self.position];
+        let head = match request.head().await? {
             UpstreamAnswer::Here(head) => head,
-            UpstreamAnswer::NotHere(not_here) => {
-                self.record_missing(lookup, view, lease.take(), not_here == UpstreamMiss::Forbidden);
-                return Ok(HeadResult::NotHere(not_here));
-            }
+            UpstreamAnswer::NotHere(miss) => return Ok(UpstreamAnswer::NotHere(miss)),
         };
-        let Some(digest) = head.digest else { return Ok(HeadResult::Other) };
-        let manifest = match lookup.copy_of(view).filter(|copy| copy.entry.digest == digest) {
-            Some(copy) => (copy.manifest.clone(), CacheStatus::Revalidated),
-            None => match self.copies.load(lookup.permit, view, &digest, Consistency::Local).await {
-                Some(manifest) => (manifest, CacheStatus::KnownDigest),
-                None => return Ok(HeadResult::Other),
-            },
-        };
-        let entry = entry_of(view, repository, lookup.reference.clone());
-        self.manifests.confirm(view, entry, lease.take(), lookup.verdict(digest, head.etag));
-        lookup.remember(&self.metadata, view, lookup.new_entry(view, digest));
-        Ok(HeadResult::Here(manifest))
+        if let Some(digest) = head.digest
+            && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await
+        {
+            let is_same = cached.get().entry.is_some_and(|entry| entry.digest == digest);
+            request.record(self.verdict(digest, head.etag));
+            let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
+            return Ok(UpstreamAnswer::Here(self.keep(copy, status)));
+        }
+        self.get(request).await
     }
 
-    /// Records that the upstream no longer serves a tag of which there is a cached copy.
-    fn record_missing(
-        &self,
-        lookup: &TagLookup<'_>,
-        view: &Arc<UpstreamView>,
-        lease: Option<HeldLease>,
-        forbidden: bool,
-    ) {
-        let Some(copy) = lookup.copy_of(view) else { return };
-        if forbidden {
-            info!(
-                registry = %lookup.permit.registry().registry.id, repository = %lookup.name.repository,
-                tag = %lookup.tag, upstream = %view.upstream.id,
-                "the upstream denies access to a tag; the cached copy is no longer served"
-            );
-            lookup.remember(&self.metadata, view, TagEntry { gone_since: Some(Timestamp(0)), ..copy.entry.clone() });
+    pub(super) async fn get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
+        let (view, _) = &self.state.upstreams[self.position];
+        let supersedes = self.state.upstreams.iter().any(|(_, cached)| cached.get().entry.is_some());
+        let answer =
+            request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), supersedes).await?;
+        Ok(answer.map(|manifest| {
+            self.keep(
+                CachedCopy { view: view.clone(), entry: self.entry(manifest.digest), manifest },
+                CacheStatus::Miss,
+            )
+        }))
+    }
+
+    /// Uses a copy that the upstream has just confirmed, before the metadata has it.
+    fn keep(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
+        self.state.upstreams[self.position].1.set_entry(copy.entry.clone());
+        self.copies.metadata.failures.forget_tag(&self.key().entry);
+        copy.resolved(status, self.copies.clock.now())
+    }
+
+    fn entry(&self, digest: Digest) -> TagEntry {
+        let (now, upstream_epoch) = (self.copies.clock.now(), self.state.upstreams[self.position].0.upstream.epoch);
+        let (checked_at, created_at, updated_at) = (now, now, now);
+        TagEntry { digest, checked_at, created_at, updated_at, upstream_etag: None, gone_since: None, upstream_epoch }
+    }
+
+    fn verdict(&self, digest: Digest, upstream_etag: Option<String>) -> TagVerdict {
+        let (registry, higher) = (&self.permit.registry().registry, &self.state.upstreams[..self.position]);
+        TagVerdict::Names {
+            digest,
+            upstream_etag,
+            registry: (!higher.is_empty()).then_some(registry.id),
+            not_here: higher.iter().map(|(view, _)| view.upstream.id).collect(),
+            routing: registry.routing,
+            age: Duration::ZERO,
+            group: Some(self.permit.group()),
         }
-        let entry = entry_of(view, lookup.permit.repository(), lookup.reference.clone());
-        self.manifests.confirm(view, entry, lease, TagVerdict::NotHere { forbidden, registry: None });
+    }
+
+    /// Records that the upstream no longer serves a tag of which there is a copy.
+    fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
+        let ((view, cached), now) = (&self.state.upstreams[self.position], self.copies.clock.now());
+        let Some(mut entry) = cached.get().entry.filter(|entry| is_usable(view, entry, now)) else { return };
+        // With time zero, the copy is past any period in which it could be served.
+        entry.gone_since = if forbidden { Some(Timestamp(0)) } else { entry.gone_since.or(Some(now)) };
+        if !is_usable(view, &entry, now) {
+            info!(
+                repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.upstream.id, forbidden,
+                "the upstream no longer delivers a tag; its cached copy is no longer served"
+            );
+        }
+        cached.set_entry(entry);
+        request.record(TagVerdict::NotHere { forbidden, registry: None });
     }
 }

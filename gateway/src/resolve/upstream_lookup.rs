@@ -1,213 +1,125 @@
-//! Asks the upstreams of a registry in order for one tag. After "not here" the next one is asked. A fault ends the
-//! lookup, or the cached copy is served.
-//!
-//! A process runs one lookup per tag at a time, and the cluster sends one request per (upstream, repository, tag). A
-//! refresh ahead is an ordinary lookup that accepts only answers newer than the last confirmation.
+//! Looks up a tag at the upstreams of a registry, and decides when its cached copy is the answer instead.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::entry::TagEntry;
+use roadstead_proto::domain::entry::Absence;
 use roadstead_proto::domain::image::Reference;
 use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::MetaError;
-use tracing::{info, warn};
+use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_proto::domain::time::Timestamp;
+use tracing::warn;
 
-use super::cached_copy::{CachedCopies, CachedCopy, age, must_not_serve};
-use super::result::{LookupKey, ResolveResult, Resolved};
-use super::tag_lookup::{RequiredFreshness, TagLookup};
-use super::tag_request::TagRequests;
-use crate::cache_status::CacheStatus;
-use crate::concurrency::Requesters;
+use super::cached_copy::{CachedCopies, CachedCopy, TagState};
+use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
+use super::tag_request::{TagRequest, TagResult};
 use crate::fetch::error::FetchError;
-use crate::fetch::in_order::{InOrder, NamedBy};
-use crate::fetch::manifests::Manifests;
-use crate::meta::snapshot::UpstreamView;
-use crate::metadata_cache::{MetadataCache, TagName};
+use crate::fetch::in_order::{NamedBy, ask_in_order, may_be_skipped, unless_delivered};
 use crate::policy::Permit;
-use crate::single_flight::{Abandoned, FlightRole, SingleFlight};
-use crate::upstream::UpstreamClient;
+use crate::single_flight::SingleFlight;
 use crate::upstream::deadline::Deadline;
-use crate::upstream::error::{UpstreamAnswer, UpstreamMiss};
+use crate::upstream::error::UpstreamAnswer;
 
 /// Looks up tags at the upstreams. A gateway runs one lookup per tag at a time.
 pub(super) struct UpstreamLookups {
-    pub(super) requests: TagRequests,
-    metadata: Arc<MetadataCache>,
-    clock: Arc<dyn Clock>,
+    pub(super) copies: Arc<CachedCopies>,
     /// How long a lookup may take.
-    timeout: Duration,
-    running: SingleFlight<(LookupKey, TagName), ResolveResult>,
+    pub(super) timeout: Duration,
+    pub(super) running: SingleFlight<LookupKey, ResolveResult>,
 }
 
 impl UpstreamLookups {
-    pub(super) fn new(
-        client: Arc<UpstreamClient>,
-        metadata: Arc<MetadataCache>,
-        manifests: Arc<Manifests>,
-        clock: Arc<dyn Clock>,
-        copies: Arc<CachedCopies>,
-        timeout: Duration,
-    ) -> Self {
-        let requests = TagRequests { client, metadata: Arc::clone(&metadata), manifests, copies };
-        Self { requests, metadata, clock, timeout, running: SingleFlight::default() }
-    }
-
-    /// Joins the running upstream lookup of a tag, or starts one.
+    /// Joins the running upstream lookup of a tag, or starts one. Confirmations up to `newer_than` do not count.
     pub(super) async fn join(
-        self: &Arc<Self>,
+        &self,
         permit: &Permit,
-        name: &TagName,
-        copy: Option<Arc<CachedCopy>>,
-        required: RequiredFreshness,
-    ) -> Result<(ResolveResult, FlightRole), Abandoned> {
-        let key = (LookupKey::new(permit, self.metadata.generation()), name.clone());
-        let (lookups, requester) = (Arc::clone(self), permit.requester());
-        let (permit, name) = (permit.clone(), name.clone());
-        let look_up = move |requesters| async move {
-            let lookup = lookups.new_lookup(&permit, &name, copy, required, &requesters);
-            lookups.look_up_tag(lookup).await
+        state: &Arc<TagState>,
+        newer_than: Option<Timestamp>,
+    ) -> ResolveResult {
+        let key = LookupKey::new(permit, Reference::Tag(state.tag.clone()), self.copies.metadata.generation());
+        let (copies, timeout, requester) = (Arc::clone(&self.copies), self.timeout, permit.requester());
+        let (permit, state) = (permit.clone(), Arc::clone(state));
+        let run = move |requesters| async move {
+            let first = TagRequest { copies: &copies, permit: &permit, state: &state, position: 0, newer_than };
+            look_up(first, &Deadline::of(&requesters, timeout)).await
         };
-        self.running.run_for(requester, key, look_up).await
+        joined_result(self.running.run_for(requester, key, run).await)
     }
 
-    /// Creates a lookup that starts with the first upstream.
-    pub(super) fn new_lookup<'a>(
-        &self,
-        permit: &'a Permit,
-        name: &'a TagName,
-        copy: Option<Arc<CachedCopy>>,
-        required: RequiredFreshness,
-        requesters: &Requesters,
-    ) -> TagLookup<'a> {
-        TagLookup {
-            permit,
-            name,
-            reference: Reference::Tag(name.tag.clone()),
-            tag: &name.tag,
-            copy,
-            required,
-            deadline: Deadline::of(requesters, self.timeout),
-            now: self.clock.now(),
-            generation: self.metadata.generation(),
-            not_here: Vec::new(),
-        }
+    /// The upstream that a lookup would send its first request to.
+    pub(super) async fn first_request(&self, permit: &Permit, state: &TagState) -> Option<UpstreamId> {
+        let asked = ask_in_order(NamedBy::Tag, &permit.registry().upstreams, |position, view| async move {
+            let request = TagRequest { copies: &self.copies, permit, state, position, newer_than: None };
+            match request.cached_answer().await {
+                Some(answer @ Ok(_)) => Ok(with_own_copy(request, answer).await?.map(|_| None)),
+                // Faults are cached for a few seconds only, so that a later pull asks this upstream.
+                Some(Err(_)) | None => Ok(UpstreamAnswer::Here(Some(view.upstream.id))),
+            }
+        });
+        asked.await.ok()?
     }
+}
 
-    /// Asks the upstreams in order. If that fails, the cached copy is served.
-    async fn look_up_tag(&self, mut lookup: TagLookup<'_>) -> ResolveResult {
-        let mut order = InOrder::new(NamedBy::Tag);
-        let mut found = None;
-        for view in &lookup.permit.registry().upstreams {
-            let answer = self.ask(&mut lookup, view).await;
-            found = order.decide(view, answer);
-            if found.is_some() {
-                break;
+/// Asks the upstreams in order. If that fails, the cached copy is served.
+async fn look_up(first: TagRequest<'_>, deadline: &Deadline) -> ResolveResult {
+    let TagRequest { copies, permit, state, .. } = first;
+    let (upstreams, asked_at) = (&permit.registry().upstreams, copies.clock.now());
+    let found = ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
+        let request = TagRequest { position, ..first };
+        // If its faults are skipped, half of the time is left for the next upstream.
+        let has_next = may_be_skipped(view) && position + 1 < upstreams.len();
+        let answer = request.ask(&if has_next { deadline.half() } else { deadline.clone() }).await;
+        if let Ok(UpstreamAnswer::Here(_)) = answer {
+            // Later pulls ask the higher upstreams again in the background, also those that were skipped after a fault.
+            for (view, cached) in &state.upstreams[..position] {
+                cached.set_absence(Absence { upstream: view.upstream.id, asked_at, times: 1 }, permit.revision());
             }
         }
-        match (found.unwrap_or_else(|| Err(order.end())), lookup.copy.take()) {
-            (Err(error), Some(copy)) if is_outage(&error) => Ok(self.serve_stale(&lookup, &copy, &error)),
-            (found, _) => found,
-        }
+        with_own_copy(request, answer).await
+    });
+    match found.await {
+        Err(error) if is_outage(&error) => match copies.usable_copy(permit, state).await {
+            Some(copy) => Ok(serve_stale(first, copy, Some(&error))),
+            None => Err(error),
+        },
+        found => found,
     }
+}
 
-    /// Asks one upstream. If the cached copy came from it, the copy is the answer to a fault, and for some time to "not here":
-    /// the next upstream may have another image of the name.
-    async fn ask(
-        &self,
-        lookup: &mut TagLookup<'_>,
-        view: &Arc<UpstreamView>,
-    ) -> Result<UpstreamAnswer<Resolved>, FetchError> {
-        let not_here = match self.requests.ask(lookup, view).await {
-            Ok(UpstreamAnswer::Here((manifest, status))) => {
-                let age = match status {
-                    CacheStatus::Miss | CacheStatus::Collapsed => None,
-                    _ => self.metadata.cached_tag(lookup.name).map(|cached| age(&cached.entry, lookup.now)),
-                };
-                return Ok(UpstreamAnswer::Here(Resolved { manifest, upstream: view.upstream.id, status, age }));
-            }
-            Ok(UpstreamAnswer::NotHere(not_here)) => not_here,
-            Err(error) => {
-                if is_outage(&error)
-                    && lookup.copy_of(view).is_some()
-                    && let Some(copy) = lookup.copy.take()
-                {
-                    return Ok(UpstreamAnswer::Here(self.serve_stale(lookup, &copy, &error)));
-                }
-                // If the next upstream is asked, later pulls ask this one again in the background, like one that does not
-                // have the tag.
-                lookup.not_here.push(view.upstream.id);
-                return Err(error);
-            }
-        };
-        lookup.not_here.push(view.upstream.id);
-        if lookup.copy_of(view).is_some()
-            && let Some(copy) = lookup.copy.take()
-            && not_here != UpstreamMiss::Forbidden
-            && let Some(resolved) = self.serve_missing(lookup, &copy)
-        {
-            return Ok(UpstreamAnswer::Here(resolved));
+/// If the cached copy came from the upstream, it is the answer to a fault, and for some time to "not here": the next upstream may
+/// have another image of the name.
+async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) -> TagResult {
+    let TagRequest { copies, permit, state, position, .. } = request;
+    let upstream @ (view, cached) = &state.upstreams[position];
+    let failure = match answer {
+        Ok(UpstreamAnswer::NotHere(miss)) => Ok(miss),
+        Err(error) if is_outage(&error) => Err(error),
+        answer => return answer,
+    };
+    if cached.get().entry.is_some()
+        && let Some(copy) = copies.usable_copy(permit, state).await
+        && copy.view.upstream.id == view.upstream.id
+    {
+        return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
+    }
+    let has_delivered = async {
+        if cached.get().entry.is_none() {
+            copies.metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Local).await?;
         }
-        self.check_next(lookup, view).await.map(|()| UpstreamAnswer::NotHere(not_here))
-    }
+        Ok(cached.get().entry.is_some())
+    };
+    unless_delivered(&permit.registry().upstreams, position, failure?, has_delivered).await
+}
 
-    /// Checks that the upstreams after one that does not have the tag may be asked.
-    pub(super) async fn check_next(&self, lookup: &TagLookup<'_>, view: &UpstreamView) -> Result<(), FetchError> {
-        let upstream = || view.upstream.settings.name.clone();
-        match self.has_delivered(lookup, view).await {
-            Ok(false) => Ok(()),
-            Ok(true) => Err(FetchError::Withdrawn { upstream: upstream() }),
-            Err(error) => {
-                warn!(
-                    %error, upstream = %view.upstream.id,
-                    "cannot check whether this upstream served the tag before; the next upstreams are not asked"
-                );
-                Err(FetchError::Unconfirmed { upstream: upstream() })
-            }
-        }
-    }
-
-    /// Whether an upstream that does not have the tag served it before. Then no lower upstream is asked, because
-    /// another image could take over the name.
-    async fn has_delivered(&self, lookup: &TagLookup<'_>, view: &UpstreamView) -> Result<bool, MetaError> {
-        let (metadata, id) = (&self.metadata, view.upstream.id);
-        if lookup.permit.registry().upstreams.last().is_some_and(|last| last.upstream.id == id) {
-            return Ok(false);
-        }
-        Ok(metadata.cached_tag(lookup.name).is_some_and(|cached| cached.upstream == id)
-            || metadata.has_delivered(view, lookup.permit.repository(), lookup.tag).await?
-            || metadata.route(lookup.name, Consistency::Local).await?.is_some_and(|route| route.upstream == id))
-    }
-
-    /// Serves the copy of a tag that disappeared upstream. `None` if the copy must not be served any longer.
-    fn serve_missing(&self, lookup: &TagLookup<'_>, copy: &CachedCopy) -> Option<Resolved> {
-        let since = copy.entry.gone_since.unwrap_or(lookup.now);
-        let (registry, repository) = (lookup.permit.registry().registry.id, &lookup.name.repository);
-        if must_not_serve(&copy.view, since, lookup.now) {
-            info!(
-                %registry, %repository, tag = %lookup.tag, upstream = %copy.view.upstream.id,
-                "a tag no longer exists upstream; its cached copy is no longer served"
-            );
-            return None;
-        }
-        warn!(
-            %registry, %repository, tag = %lookup.tag, upstream = %copy.view.upstream.id,
-            "a tag no longer exists upstream; its cached copy is served"
-        );
-        let entry = TagEntry { gone_since: Some(since), ..copy.entry.clone() };
-        lookup.remember(&self.metadata, &copy.view, entry);
-        Some(copy.resolved("not-found", lookup.now))
-    }
-
-    fn serve_stale(&self, lookup: &TagLookup<'_>, copy: &CachedCopy, error: &FetchError) -> Resolved {
-        let (registry, repository) = (lookup.permit.registry().registry.id, &lookup.name.repository);
-        warn!(
-            %registry, %repository, tag = %lookup.tag, error = error.detail(),
-            "the upstream lookup of a tag failed; its cached copy is served"
-        );
-        copy.resolved(error.reason(), self.clock.now())
-    }
+/// Serves a copy after an error, or after its upstream has answered "not here".
+fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, error: Option<&FetchError>) -> Resolved {
+    let (registry, repository) = (request.permit.registry().registry.id, request.permit.repository());
+    let cause = if error.is_some() { "the upstream lookup of a tag failed" } else { "a tag no longer exists upstream" };
+    warn!(
+        %registry, %repository, tag = %request.state.tag, upstream = %copy.view.upstream.id,
+        error = error.map(FetchError::detail), "{cause}; its cached copy is served"
+    );
+    copy.stale(error.map_or("not-found", FetchError::reason), request.copies.clock.now())
 }
 
 /// Whether an error says nothing about the image, so that a cached copy may be served.

@@ -33,7 +33,7 @@ const LEVELS: &[&[&str]] = &[
     &["fetch"],
     &["resolve"],
     &["warm_up"],
-    &["listing", "space", "warm_up_schedule"],
+    &["listing", "space", "shared_content", "warm_up_schedule"],
     &["server"],
     &["pull", "token_endpoint", "manage", "health"],
     &["app"],

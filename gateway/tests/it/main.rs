@@ -9,6 +9,7 @@ mod budget;
 mod ci;
 mod content_access;
 mod content_types;
+mod copies;
 mod defects;
 mod docker_hub;
 mod drain;

@@ -13,7 +13,7 @@ use roadstead_proto::meta::MetaStore as _;
 
 use crate::world::{World, blob, eventually, manifest, read};
 
-fn deny(image: &str, tag: Option<&str>, instead: Option<&str>) -> Rule {
+pub(crate) fn deny(image: &str, tag: Option<&str>, instead: Option<&str>) -> Rule {
     Rule {
         effect: Effect::Deny,
         image: image.parse().unwrap(),

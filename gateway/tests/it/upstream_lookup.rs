@@ -10,7 +10,7 @@ use roadstead_proto::domain::entry::{EntryRef, TagKey};
 use roadstead_proto::domain::image::Reference;
 use roadstead_proto::domain::query::{Consistency, EntryQuery};
 use roadstead_proto::domain::registry::{GroupId, GroupRef, RegistryId, UpstreamId};
-use roadstead_proto::domain::rule::OwnedImages;
+use roadstead_proto::domain::rule::{OwnedImages, Rules};
 use roadstead_proto::domain::upstream::{OnError, UpstreamSettings};
 use roadstead_proto::meta::MetaStore as _;
 
@@ -214,7 +214,7 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
         world.upstreams[1].push("a", tag, &public);
     }
     world.upstreams[0].set_faults([Fault::status(404, "NAME_UNKNOWN")]);
-    let query = EntryQuery { upstream: UpstreamId(1), search: None, page: 1, per_page: 1 };
+    let query = EntryQuery { upstream: UpstreamId(1), search: None, reserved: false, page: 1, per_page: 1 };
     let is_listed = async || world.meta.entries(&query, Consistency::Local).await.unwrap().total == Some(2);
     eventually("its entries are listed", is_listed).await;
     let list = world.get("a/tags/list").await;
@@ -369,7 +369,7 @@ async fn a_copy_is_served_during_an_outage_although_the_rules_have_changed() {
         upstream.stop().await;
     }
     let mut settings = world.configuration().await.upstreams[0].settings.clone();
-    settings.owns = OwnedImages::parse(&["other/**"]).unwrap();
+    settings.rules = Rules::new(vec![crate::rules::deny("other/**", None, None)]).unwrap();
     world.meta.propose(Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None }).await.unwrap();
     // The restart loses what was in memory.
     world.restart().await;

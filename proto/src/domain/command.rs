@@ -66,7 +66,7 @@ pub enum Command {
         /// same number.
         at_most: usize,
     },
-    /// Replaces the settings of an upstream. Another URL or other credentials raise its epoch.
+    /// Replaces the settings of an upstream. Another URL or user name raises its epoch.
     UpdateUpstream {
         id: UpstreamId,
         /// All of its settings.

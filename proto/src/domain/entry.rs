@@ -101,7 +101,7 @@ pub struct BlobLocation {
 /// the same registry address did, and a HEAD request to this upstream, with its own credentials and verified TLS, confirms that
 /// the repository has it. A manifest that names a digest grants no access to it: any user who can add an upstream could serve a
 /// manifest that names another tenant's layer. Content access lasts until the entry is purged or the upstream's URL or
-/// credentials change (its epoch then differs).
+/// user name changes (its epoch then differs).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentAccess {
     /// Size of the content in bytes.

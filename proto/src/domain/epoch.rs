@@ -8,7 +8,7 @@ pub struct Revision(pub u64);
 
 /// The revision at which something last became invalid as a whole.
 ///
-/// An upstream's epoch is raised by a purge of its cache and by a change of its URL or credentials. An entry's epoch is raised by
+/// An upstream's epoch is raised by a purge of its cache and by a change of its URL or user name. An entry's epoch is raised by
 /// a purge of the entry. A command that records the result of a fill carries the revision at which the fill began. It is
 /// discarded if an epoch that it touches is later, so that a purge also covers content that was being downloaded. Revisions and
 /// epochs are indexes of the same log, and can be compared directly.

@@ -55,7 +55,7 @@ pub struct AcquireRequest {
     /// The region whose object store is checked for the content.
     pub region: RegionId,
     /// An object that was found missing or damaged, and does not count as stored.
-    pub replaces: Option<FencingToken>,
+    pub unreadable: Option<FencingToken>,
 }
 
 /// The result of work done under a lease. It is recorded, and the lease released, in one step.
@@ -93,7 +93,7 @@ pub struct Delivered {
     /// The descriptors in a manifest.
     pub children: Vec<Descriptor>,
     /// The missing or damaged object that this one replaces.
-    pub replaces: Option<FencingToken>,
+    pub unreadable: Option<FencingToken>,
     /// The content was copied from another region's object store, without asking an upstream. Only its location is recorded: it
     /// requires existing content access of the entry, and grants none.
     pub copied: bool,
@@ -119,8 +119,8 @@ pub enum TagVerdict {
         digest: Digest,
         /// The upstream's own `ETag`.
         upstream_etag: Option<String>,
-        /// The virtual registry that the upstream lookup was for. The route is stored for it. `None` if the client named the
-        /// upstream itself.
+        /// The virtual registry that the upstream lookup was for. The route is stored for it. `None` if no other upstream
+        /// came first.
         registry: Option<RegistryId>,
         /// The upstreams with a higher priority that do not have the tag.
         not_here: Vec<UpstreamId>,

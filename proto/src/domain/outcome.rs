@@ -1,6 +1,6 @@
 //! The results of commands, and the changes that gateways are notified of.
 
-use crate::domain::entry::{BlobLocation, EntryRef};
+use crate::domain::entry::{BlobLocation, EntryRef, TagEntry};
 use crate::domain::epoch::{FencingToken, Revision};
 use crate::domain::lease::{Acquired, SessionId};
 use crate::domain::object::Evicted;
@@ -103,13 +103,15 @@ pub struct Change {
     pub kind: Changed,
 }
 
-/// What gateways are notified of. Cache entries are read on demand and not announced.
+/// What gateways are notified of. All other rows are read on demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Changed {
     /// Groups, registries, upstreams, links or tokens changed: gateways read the configuration again.
     Configuration,
     /// An entry was purged: gateways remove it from their metadata cache.
     Purged(EntryRef),
+    /// A tag is new, has moved, or has disappeared or returned at its upstream: gateways no longer use the previous row.
+    Tag(EntryRef, Box<TagEntry>),
 }
 
 /// An event for a watcher.

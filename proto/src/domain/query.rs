@@ -70,7 +70,7 @@ pub enum QueryResponse {
     Content(ContentView),
     Usage(Option<Usage>),
     Entries(EntryPage),
-    /// `None` if the entry is void or does not exist.
+    /// `None` if the entry does not exist, or is void and no reserved tag.
     Entry(Option<CachedEntry>),
     EntryCounts(EntryCounts),
     Tokens(Vec<TokenView>),
@@ -147,6 +147,8 @@ pub struct EntryQuery {
     pub upstream: UpstreamId,
     /// A substring of the relative path, with or without a leading slash; case is ignored.
     pub search: Option<String>,
+    /// Lists the reserved tags instead, by name: those of earlier epochs, which keep lower upstreams from delivering the name.
+    pub reserved: bool,
     /// From 1.
     pub page: u64,
     /// Limited to [`ENTRIES_PER_PAGE_MAX`](super::limits::ENTRIES_PER_PAGE_MAX).

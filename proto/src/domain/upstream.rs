@@ -234,6 +234,9 @@ pub struct Credentials {
     pub id: CredentialId,
     /// The identities under former secret keys that are being replaced, so that content stored under them is recognised.
     pub former_ids: Vec<CredentialId>,
+    /// When the password replaced another one of the same user, whose cache entries stay. Gateways of the previous version do not
+    /// set it, and their changes void the entries.
+    pub rotated_at: Option<Timestamp>,
 }
 
 impl Credentials {
@@ -274,7 +277,7 @@ pub struct Upstream {
     pub group: GroupId,
     /// Its configurable settings.
     pub settings: UpstreamSettings,
-    /// Raised by a purge and by a change of URL or credentials. Everything recorded under an earlier epoch is void.
+    /// Raised by a purge and by a change of URL or user name. Everything recorded under an earlier epoch is void.
     pub epoch: Epoch,
     /// When it was created.
     pub created_at: Timestamp,
@@ -336,6 +339,19 @@ impl UpstreamSettings {
         self.is_duplicate_of(other)
             && !self.owns.excludes(repository)
             && rule::decide_on_tag(&self.rules, repository, None).allowed
+    }
+
+    /// Whether something that the upstream delivered at this time came with an earlier password, which may have had more access.
+    pub fn was_rotated_after(&self, at: Timestamp) -> bool {
+        self.credentials.as_ref().and_then(|credentials| credentials.rotated_at).is_some_and(|rotated| rotated > at)
+    }
+
+    /// Notes in the credentials whether they are those of `before` with another password.
+    pub fn note_rotation(&mut self, before: &Self, now: Timestamp) {
+        if let (Some(new), Some(old)) = (&mut self.credentials, &before.credentials) {
+            let rotated_at = if new.is_same_pair(old) { old.rotated_at } else { Some(now) };
+            new.rotated_at = rotated_at.filter(|_| new.username == old.username && self.url == before.url);
+        }
     }
 
     /// Whether both use the same account, or both are anonymous.
@@ -492,6 +508,7 @@ mod tests {
                 password: SealedSecret { key_id: [id; 8], nonce: [id; 12], ciphertext: vec![id] },
                 id: CredentialId([id; 16]),
                 former_ids: vec![],
+                rotated_at: None,
             }),
             ..UpstreamSettings::new("name", url.parse().unwrap())
         };

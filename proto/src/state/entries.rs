@@ -152,8 +152,10 @@ fn record_tag(
             if let Some(mut tag_entry) = current {
                 // With time zero, the copy is past any period in which it could be served.
                 let since = if *forbidden { Timestamp(0) } else { tag_entry.gone_since.unwrap_or(now) };
-                tag_entry.gone_since = Some(since);
                 tag_entry.checked_at = now;
+                if tag_entry.gone_since.replace(since) != Some(since) {
+                    context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
+                }
                 store(context.rows, Table::Tags, &key, &tag_entry)?;
             }
         }
@@ -174,6 +176,9 @@ fn record_tag(
                 upstream_epoch: upstream.epoch,
             };
             store(context.rows, Table::Tags, &key, &tag_entry)?;
+            if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
+                context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
+            }
             last_used::add_group(context, entry, *group, true)?;
             let row = Indexed { kind: ContentKind::Manifest, descriptors: 0, guest: index::guest(upstream, *group) };
             index::entry_recorded(context, entry, row, position, IndexPosition::from(&tag_entry))?;

@@ -70,7 +70,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     if let Some(digest) = reference.digest()
         && let Some(access) = read::content_access(context.rows, &upstream, repository, digest)?
         && let Some(location) = read::location(context.rows, digest, &request.region)?
-        && request.replaces != Some(location.key.token)
+        && request.unreadable != Some(location.key.token)
     {
         return Ok(Outcome::Acquired(Acquired::Stored { location, access }));
     }

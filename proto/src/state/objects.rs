@@ -43,7 +43,7 @@ pub(super) fn record(
 ) -> Result<BlobLocation, ApplyError> {
     let (object, region, mut group) = (delivered.object, &delivered.region, delivered.group);
     match read::location(context.rows, &object.digest, region)? {
-        Some(live) if delivered.replaces != Some(live.key.token) => {
+        Some(live) if delivered.unreadable != Some(live.key.token) => {
             if live.key != object {
                 retire(context, region, object, delivered.size)?;
             }

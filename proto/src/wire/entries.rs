@@ -16,13 +16,20 @@ impl Record for EntryQuery {
         pb::EntryQuery {
             upstream: self.upstream.0,
             search: self.search.clone(),
+            reserved: self.reserved,
             page: self.page,
             per_page: self.per_page as u64,
         }
     }
 
     fn from_message(m: pb::EntryQuery) -> Result<Self, DecodeError> {
-        Ok(Self { upstream: UpstreamId(m.upstream), search: m.search, page: m.page, per_page: count(m.per_page) })
+        Ok(Self {
+            upstream: UpstreamId(m.upstream),
+            search: m.search,
+            reserved: m.reserved,
+            page: m.page,
+            per_page: count(m.per_page),
+        })
     }
 }
 

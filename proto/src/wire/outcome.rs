@@ -3,7 +3,7 @@
 use super::codec::{DecodeError, Record};
 use super::fields::{count, entry_from, entry_to, required};
 use super::pb::meta::v1 as pb;
-use crate::domain::entry::{BlobLocation, ContentAccess};
+use crate::domain::entry::{BlobLocation, ContentAccess, TagEntry};
 use crate::domain::epoch::{FencingToken, Revision};
 use crate::domain::lease::{Acquired, Holder, SessionId};
 use crate::domain::object::Evicted;
@@ -205,16 +205,27 @@ impl Record for WatchEvent {
                 kind: Some(match &change.kind {
                     Changed::Configuration => pb::change::Kind::Configuration(pb::ConfigurationChanged {}),
                     Changed::Purged(entry) => pb::change::Kind::Purged(entry_to(entry)),
+                    Changed::Tag(entry, row) => {
+                        let tag = Some(pb::TagChanged { entry: Some(entry_to(entry)), row: Some(row.to_message()) });
+                        return pb::WatchEvent { event: Some(Event::Progress(change.revision.0)), tag };
+                    }
                 }),
             }),
         };
-        pb::WatchEvent { event: Some(event) }
+        pb::WatchEvent { event: Some(event), tag: None }
     }
 
     fn from_message(m: pb::WatchEvent) -> Result<Self, DecodeError> {
         use pb::watch_event::Event;
         Ok(match required(m.event, "WatchEvent", "event")? {
-            Event::Progress(revision) => Self::Progress(Revision(revision)),
+            Event::Progress(revision) => match m.tag {
+                None => Self::Progress(Revision(revision)),
+                Some(pb::TagChanged { entry, row }) => {
+                    let row = TagEntry::from_message(required(row, "TagChanged", "row")?)?;
+                    let kind = Changed::Tag(entry_from(entry)?, Box::new(row));
+                    Self::Changed(Change { revision: Revision(revision), kind })
+                }
+            },
             Event::Change(change) => Self::Changed(Change {
                 revision: Revision(change.revision),
                 kind: match required(change.kind, "Change", "kind")? {

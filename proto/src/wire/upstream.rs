@@ -42,6 +42,7 @@ impl Record for Credentials {
             password: Some(self.password.to_message()),
             id: self.id.0.to_vec(),
             former_ids: self.former_ids.iter().map(|id| id.0.to_vec()).collect(),
+            rotated_at: self.rotated_at.map(|at| at.0),
         }
     }
 
@@ -52,6 +53,7 @@ impl Record for Credentials {
             password: SealedSecret::from_message(password)?,
             id: credential_from(&m.id, "Credentials")?,
             former_ids: m.former_ids.iter().map(|id| credential_from(id, "Credentials")).collect::<Result<_, _>>()?,
+            rotated_at: m.rotated_at.map(Timestamp),
         })
     }
 }

@@ -179,7 +179,7 @@ fn purged_entries_are_not_listed() {
     assert_eq!(world.listed(&two).unwrap().content, None, "its manifest was purged");
     world.propose(Command::PurgeUpstream(UPSTREAM)).unwrap();
     assert_eq!((world.paths(UPSTREAM, None), world.total(UPSTREAM)), (vec![], Some(0)));
-    assert_eq!(world.listed(&two), None);
+    assert_eq!(world.listed(&two).map(|reserved| reserved.content), Some(None), "the tag stays reserved");
     world.advance_ms(10);
     world.pull(&two, b"manifest", MANIFEST);
     assert_eq!((world.paths(UPSTREAM, None).len(), world.total(UPSTREAM)), (2, Some(2)));
@@ -436,7 +436,7 @@ fn a_page_has_at_most_a_hundred_entries() {
     for number in 0..=limits::ENTRIES_PER_PAGE_MAX as u64 {
         world.pull(&by_digest(UPSTREAM, "a", &number.to_be_bytes()), &number.to_be_bytes(), BLOB);
     }
-    let query = EntryQuery { upstream: UPSTREAM, search: None, page: 1, per_page: 5_000 };
+    let query = EntryQuery { upstream: UPSTREAM, search: None, reserved: false, page: 1, per_page: 5_000 };
     let page = read::entries(&world.rows, &query).unwrap();
     assert_eq!((page.entries.len(), page.has_next), (limits::ENTRIES_PER_PAGE_MAX, true));
 }

@@ -290,7 +290,7 @@ fn a_proposal() {
             entry,
             upstream_epoch: Epoch(2),
             region: RegionId::default_region(),
-            replaces: None,
+            unreadable: None,
         }),
     };
     let entry = "080212096c6962726172792f781a050a03312e30";
@@ -309,7 +309,7 @@ fn a_completion() {
         kind: ContentKind::Manifest,
         sha1: None,
         children: Vec::new(),
-        replaces: None,
+        unreadable: None,
         copied: false,
         lists_children: false,
         group: None,

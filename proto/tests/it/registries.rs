@@ -269,8 +269,13 @@ fn resealing_a_password_keeps_entries_and_routes() {
     let mut world = World::new();
     let registry = world.registry("default", "hub");
     let sealed = |n: u8| SealedSecret { key_id: [n; 8], nonce: [n; 12], ciphertext: vec![n] };
-    let credentials =
-        Credentials { username: "u".to_owned(), password: sealed(1), id: CredentialId([1; 16]), former_ids: vec![] };
+    let credentials = Credentials {
+        username: "u".to_owned(),
+        password: sealed(1),
+        id: CredentialId([1; 16]),
+        former_ids: vec![],
+        rotated_at: None,
+    };
     let settings = UpstreamSettings { credentials: Some(credentials), ..anonymous_upstream("a") };
     world.propose(create_upstream(registry, settings)).unwrap();
     let before = world.upstream_row(UpstreamId(1));

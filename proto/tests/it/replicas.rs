@@ -60,7 +60,7 @@ fn command() -> impl Strategy<Value = Command> {
             entry,
             upstream_epoch: Epoch(epoch),
             region: RegionId::default_region(),
-            replaces: None,
+            unreadable: None,
         })
     });
     let complete = (entry(), 1u64..40, any::<bool>(), any::<bool>()).prop_map(|(entry, token, content, not_here)| {
@@ -87,7 +87,7 @@ fn command() -> impl Strategy<Value = Command> {
                 sha1: not_here.then_some([1; 20]),
                 // Digests that entries have.
                 children: (0..token % 3).map(|seed| child(&[seed as u8])).collect(),
-                replaces: None,
+                unreadable: None,
                 copied: not_here,
                 lists_children: !not_here,
                 group: None,

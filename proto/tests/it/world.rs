@@ -143,8 +143,13 @@ pub(crate) fn anonymous_upstream(host: &str) -> UpstreamSettings {
 /// The same with credentials. `id` identifies the password, and `sealing` varies the ciphertext.
 pub(crate) fn upstream_with_account(host: &str, id: u8, sealing: u8) -> UpstreamSettings {
     let password = sealed(sealing);
-    let credentials =
-        Credentials { username: "user".to_owned(), password, id: CredentialId([id; 16]), former_ids: vec![] };
+    let credentials = Credentials {
+        username: "user".to_owned(),
+        password,
+        id: CredentialId([id; 16]),
+        former_ids: vec![],
+        rotated_at: None,
+    };
     UpstreamSettings { credentials: Some(credentials), ..anonymous_upstream(host) }
 }
 
@@ -193,7 +198,7 @@ impl World {
             entry: entry.clone(),
             upstream_epoch,
             region: region.clone(),
-            replaces: None,
+            unreadable: None,
         });
         let token = match self.propose(acquire) {
             Ok(Outcome::Acquired(Acquired::Granted(token))) => token,
@@ -218,7 +223,7 @@ impl World {
             kind,
             sha1: Some([1; 20]),
             children: children.iter().map(child).collect(),
-            replaces: None,
+            unreadable: None,
             copied: false,
             lists_children: true,
             group: self.group(entry),
@@ -245,7 +250,7 @@ impl World {
     /// A page of the list of an upstream.
     pub(crate) fn page(&self, upstream: UpstreamId, search: Option<&str>, page: u64, per_page: usize) -> EntryPage {
         let search = search.map(str::to_owned);
-        read::entries(&self.rows, &EntryQuery { upstream, search, page, per_page }).unwrap()
+        read::entries(&self.rows, &EntryQuery { upstream, search, reserved: false, page, per_page }).unwrap()
     }
 
     /// The paths of the first hundred entries.

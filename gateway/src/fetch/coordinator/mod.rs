@@ -138,10 +138,10 @@ impl Coordinator {
             if session.is_unavailable() {
                 return self.decide_without_leases(fill, others).await;
             }
-            match self.acquire(fill, others.replaces).await {
+            match self.acquire(fill, others.unreadable).await {
                 Ok(LeaseResponse::Held(lease)) => {
                     if !is_begun
-                        && others.replaces.is_none()
+                        && others.unreadable.is_none()
                         && let Some(content) = self.delivered_meanwhile(fill).await?
                     {
                         return Ok(Role::ReadStored(content));
@@ -165,8 +165,8 @@ impl Coordinator {
                 }
                 Ok(LeaseResponse::Stored(stored)) => {
                     let (location, access) = *stored;
-                    if self.metadata.is_unreadable(&location.key) && others.replaces != Some(location.key.token) {
-                        others.replaces = Some(location.key.token);
+                    if self.metadata.is_unreadable(&location.key) && others.unreadable != Some(location.key.token) {
+                        others.unreadable = Some(location.key.token);
                         continue;
                     }
                     return Ok(Role::ReadStored(Box::new(AccessibleContent { access, location: Some(location) })));
@@ -242,7 +242,7 @@ impl Coordinator {
         &self,
         fill: &Fill,
         coordination: &Coordination,
-        replaces: Option<FencingToken>,
+        unreadable: Option<FencingToken>,
     ) -> Infallible {
         let (session, digest) = (&self.session, fill.digest());
         if let Coordination::Deferred { lease, .. } = coordination {
@@ -251,7 +251,7 @@ impl Coordinator {
                 let (acquiring, key, entry) = (Arc::clone(session), self.lease_key(fill), fill.target().entry());
                 let epoch = fill.target().view.upstream.epoch;
                 // In a separate task, so that a lease granted after the end of the download is released and not leaked.
-                let response = tokio::spawn(async move { acquiring.acquire(key, entry, epoch, replaces).await });
+                let response = tokio::spawn(async move { acquiring.acquire(key, entry, epoch, unreadable).await });
                 let Ok(response) = response.await else { break };
                 match response {
                     Ok(LeaseResponse::Held(held)) => {
@@ -275,9 +275,9 @@ impl Coordinator {
         std::future::pending().await
     }
 
-    async fn acquire(&self, fill: &Fill, replaces: Option<FencingToken>) -> Result<LeaseResponse, MetaError> {
+    async fn acquire(&self, fill: &Fill, unreadable: Option<FencingToken>) -> Result<LeaseResponse, MetaError> {
         let target = fill.target();
-        self.session.acquire(self.lease_key(fill), target.entry(), target.view.upstream.epoch, replaces).await
+        self.session.acquire(self.lease_key(fill), target.entry(), target.view.upstream.epoch, unreadable).await
     }
 
     pub(super) fn lease_key(&self, fill: &Fill) -> LeaseKey {

@@ -34,7 +34,7 @@ pub(in crate::fetch) struct OtherDownloads {
     /// Another gateway chose this one to lead while no leases are granted.
     pub(super) is_chosen: bool,
     /// The missing or damaged object that this download replaces.
-    pub(in crate::fetch) replaces: Option<FencingToken>,
+    pub(in crate::fetch) unreadable: Option<FencingToken>,
     /// The lease holder that could not be followed, and since when.
     pub(super) unreachable: Option<(FencingToken, Instant)>,
     /// Gateways without a lease that could not be followed.
@@ -46,7 +46,7 @@ pub(in crate::fetch) struct OtherDownloads {
 impl OtherDownloads {
     /// For a download that replaces this missing or damaged object, if any.
     pub(in crate::fetch) fn replacing(object: Option<FencingToken>) -> Self {
-        Self { replaces: object, ..Self::default() }
+        Self { unreadable: object, ..Self::default() }
     }
 
     /// For a download that another gateway starts here while no leases are granted.

@@ -267,13 +267,13 @@ impl Prefetcher {
         if !looked_up.known.is_empty() || !looked_up.may_share.is_empty() {
             return PrefetchDecision::Nothing("stored");
         }
-        if metadata.failures.has_no_blob(view, repository, digest) {
-            return PrefetchDecision::Nothing("not_here");
-        }
         let (view, repository) = (Arc::clone(view), repository.clone());
         let requester = permit.requester();
         let target = BlobTarget { view, repository, digest: *digest, size: Some(blob.size), requester };
-        let fill = self.fills.prefetch(&target, blob.size, looked_up.damaged);
+        if metadata.failures.get(&target.view, &target.request_key()).is_some() {
+            return PrefetchDecision::Nothing("not_here");
+        }
+        let fill = self.fills.prefetch(&target, blob.size, looked_up.unreadable);
         fill.map_or(PrefetchDecision::Nothing("running"), PrefetchDecision::Leads)
     }
 }

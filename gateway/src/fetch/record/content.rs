@@ -18,7 +18,7 @@ pub(in crate::fetch) struct DeliveredContent {
     pub(in crate::fetch) kind: ContentKind,
     pub(in crate::fetch) sha1: Option<[u8; 20]>,
     pub(in crate::fetch) children: Vec<Descriptor>,
-    pub(in crate::fetch) replaces: Option<FencingToken>,
+    pub(in crate::fetch) unreadable: Option<FencingToken>,
     /// Copied from another region, not delivered by an upstream.
     pub(in crate::fetch) copied: bool,
     /// The group that pulled it.
@@ -50,7 +50,7 @@ impl DeliveredContent {
             kind: self.kind,
             sha1: self.sha1,
             children: self.children.clone(),
-            replaces: self.replaces,
+            unreadable: self.unreadable,
             copied: self.copied,
             lists_children: true,
             group: Some(self.group),

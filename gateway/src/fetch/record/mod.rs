@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::entry::{BlobLocation, EntryRef, ObjectKey};
 use roadstead_proto::domain::epoch::{Epoch, FencingToken, Revision};
@@ -51,12 +52,14 @@ const REFUSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Most bytes of manifests that are being stored. If the store is slow, further ones count as refused.
 const STORING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// A manifest that the store has refused, because it was full or did not answer. Clients get it from memory meanwhile, so that no
-/// pull would store it.
-struct RefusedManifest {
-    content: DeliveredContent,
-    bytes: Bytes,
-    tag: Option<(TagVerdict, Timestamp)>,
+/// How long the record of a moved tag waits until its manifest is stored. Other gateways serve the previous image until then.
+const MOVED_TAG_WAIT: Duration = Duration::from_secs(1);
+
+/// A manifest that clients get from memory, so that no pull would store it if the store refuses it now.
+pub(super) struct UnstoredManifest {
+    pub(super) content: DeliveredContent,
+    pub(super) bytes: Bytes,
+    pub(super) tag: Option<(TagVerdict, Timestamp)>,
 }
 
 /// Stores content, and records it now or later.
@@ -69,7 +72,7 @@ pub struct Recorder {
     metrics: Metrics,
     tasks: TaskTracker,
     pending: PendingWriter,
-    refused: Mutex<VecDeque<RefusedManifest>>,
+    refused: Mutex<VecDeque<UnstoredManifest>>,
     /// One permit per byte of the manifests that may be stored now.
     storing: Arc<Semaphore>,
 }
@@ -194,27 +197,33 @@ impl Recorder {
     }
 
     /// Stores a manifest and records it, in the background. Without a lease, it becomes a pending record: the metadata
-    /// may be available again by now.
+    /// may be available again by now. A tag that `supersedes` another image is recorded even if its manifest is not stored.
     pub(super) fn store_manifest(
         self: &Arc<Self>,
         (view, generation): (Arc<UpstreamView>, CacheGeneration),
-        lease: Option<HeldLease>,
-        content: DeliveredContent,
-        bytes: Bytes,
-        tag: Option<(TagVerdict, Timestamp)>,
+        mut lease: Option<HeldLease>,
+        UnstoredManifest { content, bytes, mut tag }: UnstoredManifest,
+        supersedes: bool,
     ) {
-        if self.objects.is_full_for(content.group) {
-            return;
-        }
+        let is_full = self.objects.is_full_for(content.group);
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let Ok(storing) = Arc::clone(&self.storing).try_acquire_many_owned(size) else {
-            return self.store_later(RefusedManifest { content, bytes, tag });
-        };
+        let storing = Arc::clone(&self.storing).try_acquire_many_owned(size).ok().filter(|_| !is_full);
         let (recorder, unrecorded) = (Arc::clone(self), self.metrics.unrecorded());
         self.tasks.spawn(async move {
-            let (_storing, _unrecorded, _held) = (storing, unrecorded, recorder.objects.hold(content.object));
-            if !recorder.upload(&content.object, whole(bytes.clone())).await {
-                recorder.store_later(RefusedManifest { content, bytes, tag });
+            let (_unrecorded, _held) = (unrecorded, recorder.objects.hold(content.object));
+            let (object, body) = (content.object, whole(bytes.clone()));
+            let upload = async { storing.is_some() && recorder.upload(&object, body).await }.shared();
+            if supersedes
+                && tokio::time::timeout(MOVED_TAG_WAIT, upload.clone()).await != Ok(true)
+                && let Some((verdict, _)) = tag.take()
+            {
+                let entry = (content.entry.clone(), content.upstream_epoch);
+                recorder.confirm_tag(lease.take(), entry, verdict, content.began);
+            }
+            if !upload.await {
+                if !is_full {
+                    recorder.store_later(UnstoredManifest { content, bytes, tag });
+                }
                 return;
             }
             let (repository, digest) = (content.entry.repository.clone(), content.object.digest);
@@ -228,12 +237,12 @@ impl Recorder {
         });
     }
 
-    fn refused(&self) -> MutexGuard<'_, VecDeque<RefusedManifest>> {
+    fn refused(&self) -> MutexGuard<'_, VecDeque<UnstoredManifest>> {
         // A poisoned lock stays usable: every critical section only inserts or removes.
         self.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn store_later(&self, manifest: RefusedManifest) {
+    fn store_later(&self, manifest: UnstoredManifest) {
         let mut refused = self.refused();
         refused.push_back(manifest);
         while refused.iter().map(|manifest| manifest.bytes.len()).sum::<usize>() > REFUSED_BYTES_MAX {
@@ -251,7 +260,7 @@ impl Recorder {
                     self.refused().push_front(manifest);
                     break;
                 }
-                let RefusedManifest { content, tag, .. } = manifest;
+                let UnstoredManifest { content, tag, .. } = manifest;
                 self.record_later(LeaseKey::Manifest(content.entry.clone()), content, tag);
                 drop(held);
             }

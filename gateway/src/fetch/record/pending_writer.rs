@@ -127,8 +127,8 @@ impl PendingWriter {
         let object = record.content.as_ref().map(|content| SizedObject { object: content.object, size: content.size });
         let (key, entry, epoch) = (record.key.clone(), record.entry.clone(), record.upstream_epoch);
         // The damaged object that the result replaces does not count as stored.
-        let distrusts = record.content.as_ref().and_then(|content| content.replaces);
-        match self.session.acquire(key, entry, epoch, distrusts).await {
+        let unreadable = record.content.as_ref().and_then(|content| content.unreadable);
+        match self.session.acquire(key, entry, epoch, unreadable).await {
             Ok(LeaseResponse::Held(lease)) => {
                 let completion = record.completion(self.clock.now(), self.session.region());
                 match lease.complete(|key, token| Completion { key, token, ..completion }).await {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use roadstead_proto::domain::daily::Day;
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::{ContentAccess, Freshness, TagEntry, TagKey};
+use roadstead_proto::domain::entry::{ContentAccess, Freshness, TagEntry};
+use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::{Reference, RepositoryName};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::Role;
@@ -60,10 +61,8 @@ struct Findings<'a> {
     permit: Result<Permit, Arc<Denial>>,
     /// Empty for a digest.
     foreseen: PullForecast,
-    /// The upstreams that have a cache entry of the tag.
-    tagged: Vec<UpstreamId>,
-    /// The upstreams that did not have the tag when it was resolved.
-    not_here: Vec<UpstreamId>,
+    /// The upstreams that have delivered the tag, with their epochs at that time.
+    tagged: Vec<(UpstreamId, Epoch)>,
     digest: Option<Digest>,
     content: ContentView,
 }
@@ -187,7 +186,7 @@ async fn find<'a>(
 ) -> Result<Findings<'a>, ApiError> {
     let meta = &call.manage.meta;
     let hidden = hidden_upstreams(call, registry, repository, reference).await?;
-    let (mut foreseen, mut tagged, mut not_here) = (PullForecast::default(), Vec::new(), Vec::new());
+    let (mut foreseen, mut tagged) = (PullForecast::default(), Vec::new());
     if let Reference::Tag(tag) = reference {
         if let Ok(permit) = &permit {
             foreseen = call.manage.resolver.forecast(permit, tag).await;
@@ -198,15 +197,9 @@ async fn find<'a>(
         let shown = registry.upstreams.iter().filter(|view| !hidden.contains(&view.upstream.id));
         for upstream in shown.map(|view| &view.upstream) {
             let entry = meta.tag_entry(upstream.id, repository, tag, Consistency::Local).await?;
-            tagged.extend(entry.filter(|entry| entry.upstream_epoch == upstream.epoch).map(|_| upstream.id));
+            tagged.extend(entry.map(|entry| (upstream.id, entry.upstream_epoch)));
         }
-        let key = TagKey { registry: registry.registry.id, repository: repository.clone(), tag: tag.clone() };
-        let route = meta.tag(&key, Consistency::Local).await?.route;
-        // A route that was recorded under another order or other rules is obsolete.
-        let route = route.filter(|route| route.routing == registry.registry.routing);
-        not_here = route.into_iter().flat_map(|route| route.not_here).map(|absence| absence.upstream).collect();
-        not_here.extend(&foreseen.not_here);
-        not_here.retain(|upstream| !hidden.contains(upstream));
+        foreseen.not_here.retain(|upstream| !hidden.contains(upstream));
     }
     let digest = match reference {
         Reference::Digest(digest) => Some(*digest),
@@ -222,7 +215,7 @@ async fn find<'a>(
         }
         None => ContentView::default(),
     };
-    Ok(Findings { registry, repository, reference, permit, foreseen, tagged, not_here, digest, content })
+    Ok(Findings { registry, repository, reference, permit, foreseen, tagged, digest, content })
 }
 
 impl Findings<'_> {
@@ -289,7 +282,7 @@ impl Findings<'_> {
     }
 
     fn upstream(&self, position: usize, view: &UpstreamView) -> ExplainedUpstream {
-        let Upstream { id, settings, .. } = &view.upstream;
+        let Upstream { id, settings, epoch, .. } = &view.upstream;
         let verdict = rule::decide_on_tag(&settings.rules, self.repository, self.reference.tag());
         let rule =
             |at: usize| Some(DecidingRule { index: at + 1, rule: Rule::from(settings.rules.as_slice().get(at)?) });
@@ -305,8 +298,9 @@ impl Findings<'_> {
                 _ => Verdict::NotOwner,
             },
             rule: verdict.rule.and_then(rule),
-            cached: self.tagged.contains(id) || has_access,
-            not_here: self.not_here.contains(id),
+            cached: self.tagged.contains(&(*id, *epoch)) || has_access,
+            reserved: self.tagged.iter().any(|(upstream, then)| upstream == id && then != epoch),
+            not_here: self.foreseen.not_here.contains(id),
         }
     }
 }

@@ -86,10 +86,10 @@ pub(super) async fn a_damaged_object_is_replaced<S: MetaStore + Leases>(store: &
     let entry = blob(1, "library/x");
     let damaged = fill(store, session, &entry).await;
     let mut request = request(store, session, &entry).await;
-    request.replaces = Some(damaged.token);
+    request.unreadable = Some(damaged.token);
     let Ok(Acquired::Granted(token)) = store.acquire(request.clone()).await else { panic!("expected a grant") };
     let mut replacement = completion(request.key, token, &entry);
-    replacement.delivered.as_mut().expect("delivered").replaces = Some(damaged.token);
+    replacement.delivered.as_mut().expect("delivered").unreadable = Some(damaged.token);
     match store.complete(replacement).await.expect("recorded") {
         CompletionResult::Live(Some(location)) => assert_eq!(location.key.token, token),
         other => panic!("expected a live object, got {other:?}"),
@@ -208,8 +208,13 @@ pub(super) async fn content_is_shared_by_upstreams_that_could_download_it<S: Met
     let upstream = |url: &str, account: u8, denied: &str| {
         let rule = Rule::parse(Effect::Deny, denied, None, None, None).expect("a rule");
         let password = SealedSecret { key_id: [1; 8], nonce: [1; 12], ciphertext: vec![1; 16] };
-        let credentials =
-            Credentials { username: "u".into(), password, id: CredentialId([account; 16]), former_ids: vec![] };
+        let credentials = Credentials {
+            username: "u".into(),
+            password,
+            id: CredentialId([account; 16]),
+            former_ids: vec![],
+            rotated_at: None,
+        };
         let rules = Rules::new(vec![rule]).expect("one rule");
         UpstreamSettings { credentials: (account > 0).then_some(credentials), rules, ..settings("a", url) }
     };

@@ -9,8 +9,13 @@ use crate::domain::time::Timestamp;
 use crate::meta::{Leases, MetaStore, index_entries};
 
 async fn page<S: MetaStore>(store: &S, upstream: u64, search: Option<&str>, number: u64, per_page: usize) -> EntryPage {
-    let query =
-        EntryQuery { upstream: UpstreamId(upstream), search: search.map(str::to_owned), page: number, per_page };
+    let query = EntryQuery {
+        upstream: UpstreamId(upstream),
+        search: search.map(str::to_owned),
+        reserved: false,
+        page: number,
+        per_page,
+    };
     store.entries(&query, Consistency::Linearizable).await.expect("a page")
 }
 

@@ -118,7 +118,7 @@ pub(super) async fn concurrent_grants_have_distinct_tokens<S: MetaStore + Leases
             entry: blob(1, name),
             upstream_epoch: upstream.epoch,
             region: region(),
-            replaces: None,
+            unreadable: None,
         };
         names.iter().map(request).collect()
     };

@@ -58,6 +58,7 @@ pub fn largest_upstream(host: &str) -> UpstreamSettings {
             password,
             id: CredentialId::default(),
             former_ids: vec![],
+            rotated_at: None,
         }),
         rules: Rules::new(vec![rule; limits::RULES_MAX]).expect("RULES_MAX rules"),
         ..settings(&text(limits::NAME_MAX), &format!("https://{host}.example/{}", "a".repeat(200)))
@@ -124,7 +125,7 @@ pub(super) async fn request<S: MetaStore>(store: &S, session: SessionId, entry: 
         entry: entry.clone(),
         upstream_epoch: upstream.epoch,
         region: region(),
-        replaces: None,
+        unreadable: None,
     }
 }
 
@@ -149,7 +150,7 @@ pub(super) fn delivered(token: FencingToken) -> Delivered {
         kind: ContentKind::Blob,
         sha1: Some([7; 20]),
         children: Vec::new(),
-        replaces: None,
+        unreadable: None,
         copied: false,
         lists_children: true,
         group: None,

@@ -32,15 +32,15 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
         search: query.search.as_deref().filter(|text| !text.is_empty()).map(str::to_ascii_lowercase),
         skip: query.page.saturating_sub(1).saturating_mul(per_page as u64),
         take: per_page,
+        reserved: query.reserved,
     };
     let matches = find_entries(rows, &upstream, &filter)?;
     let is_complete = load(rows, Table::Indexing, table::INDEXING_KEY)? == Some(Indexing::Complete);
-    let total = match filter.search {
-        Some(_) => matches.is_all.then_some(matches.count),
-        None => {
-            let count: Option<EntryCount> = load(rows, Table::EntryCounts, &id_key(upstream.id.0))?;
-            Some(count.filter(|count| count.epoch == upstream.epoch).map_or(0, |count| count.entries))
-        }
+    let total = if filter.selects() {
+        matches.is_all.then_some(matches.count)
+    } else {
+        let count: Option<EntryCount> = load(rows, Table::EntryCounts, &id_key(upstream.id.0))?;
+        Some(count.filter(|count| count.epoch == upstream.epoch).map_or(0, |count| count.entries))
     };
     let mut entries = Vec::with_capacity(matches.page.len());
     for (entry, kind) in matches.page {
@@ -58,17 +58,39 @@ struct EntryFilter {
     search: Option<String>,
     skip: u64,
     take: usize,
+    reserved: bool,
 }
 
 impl EntryFilter {
+    /// Whether only some of the rows match.
+    fn selects(&self) -> bool {
+        self.search.is_some() || self.reserved
+    }
+
+    /// The entry of a row, if it matches.
+    fn entry(
+        &self,
+        upstream: &Upstream,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<(EntryRef, ContentKind)>, RowsError> {
+        let (entry, kind) = if !self.reserved {
+            let (entry, _) = table::parse_indexed_key(key).ok_or_else(|| RowsError::invalid_key(Table::Indexed))?;
+            (entry, Indexed::decode(value).map_err(RowsError::new)?.kind)
+        } else if TagEntry::decode(value).map_err(RowsError::new)?.upstream_epoch != upstream.epoch {
+            (table::entry_of_tag_key(key).ok_or_else(|| RowsError::invalid_key(Table::Tags))?, ContentKind::Manifest)
+        } else {
+            return Ok(None);
+        };
+        Ok(self.search.as_ref().is_none_or(|search| path_contains(&entry, kind, search)).then_some((entry, kind)))
+    }
+
     /// How many rows to read next, at most. A search reads all rows, a plain list stops one row after its page.
     fn chunk_size(&self, matches: &EntryMatches) -> usize {
         const MAX: usize = 1000;
         let end = self.skip.saturating_add(self.take as u64).saturating_add(1);
-        match self.search {
-            Some(_) => MAX,
-            None => usize::try_from(end.saturating_sub(matches.count)).map_or(MAX, |left| left.min(MAX)),
-        }
+        let left = usize::try_from(end.saturating_sub(matches.count)).unwrap_or(MAX);
+        if self.selects() { MAX } else { left.min(MAX) }
     }
 }
 
@@ -86,30 +108,29 @@ struct EntryMatches {
 impl EntryMatches {
     /// Whether the page is complete, and `has_next` is known. One more row is enough for that; only a search counts all rows.
     fn is_enough(&self, filter: &EntryFilter) -> bool {
-        filter.search.is_none() && self.count > filter.skip.saturating_add(filter.take as u64)
+        !filter.selects() && self.count > filter.skip.saturating_add(filter.take as u64)
     }
 }
 
 fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> Result<EntryMatches, RowsError> {
-    let prefix = table::indexed_prefix(upstream.id, upstream.epoch);
+    let (table, prefix) = if filter.reserved {
+        (Table::Tags, id_key(upstream.id.0).into())
+    } else {
+        (Table::Indexed, table::indexed_prefix(upstream.id, upstream.epoch))
+    };
     let (mut matches, mut after, mut scanned) = (EntryMatches::default(), None::<Vec<u8>>, 0);
     loop {
         let size = filter.chunk_size(&matches);
-        let chunk = rows.scan(Table::Indexed, &prefix, after.as_deref(), size)?;
+        let chunk = rows.scan(table, &prefix, after.as_deref(), size)?;
         for (key, value) in &chunk {
             let is_on_page = |matches: &EntryMatches| matches.count >= filter.skip && matches.page.len() < filter.take;
-            if filter.search.is_none() && !is_on_page(&matches) {
+            if !filter.selects() && !is_on_page(&matches) {
                 matches.count += 1;
-            } else {
-                let parsed = table::parse_indexed_key(key);
-                let (entry, _) = parsed.ok_or_else(|| RowsError::invalid_key(Table::Indexed))?;
-                let kind = Indexed::decode(value).map_err(RowsError::new)?.kind;
-                if filter.search.as_ref().is_none_or(|search| path_contains(&entry, kind, search)) {
-                    if is_on_page(&matches) {
-                        matches.page.push((entry, kind));
-                    }
-                    matches.count += 1;
+            } else if let Some(found) = filter.entry(upstream, key, value)? {
+                if is_on_page(&matches) {
+                    matches.page.push(found);
                 }
+                matches.count += 1;
             }
             if matches.is_enough(filter) {
                 return Ok(matches);
@@ -132,7 +153,7 @@ fn path_contains(entry: &EntryRef, kind: ContentKind, search: &str) -> bool {
     format!("/{}", entry.relative_path(kind)).to_ascii_lowercase().contains(search)
 }
 
-/// One entry; `None` if it is void or does not exist.
+/// One entry or reserved tag.
 pub fn entry(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let Some(upstream) = upstream(rows, entry.upstream)? else { return Ok(None) };
     // The kind is only a default: a stored row contains its own.
@@ -167,7 +188,7 @@ fn cached(
         Reference::Tag(tag) => {
             let tag_entry: Option<TagEntry> =
                 load(rows, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, tag))?;
-            let Some(tag) = tag_entry.filter(|tag| tag.upstream_epoch == upstream.epoch) else { return Ok(None) };
+            let Some(tag) = tag_entry else { return Ok(None) };
             let access = single::content_access(rows, upstream, &entry.repository, &tag.digest)?;
             Ok(Some(CachedEntry {
                 kind,

@@ -27,14 +27,14 @@ pub(super) use single::{content_access, delivered, location, locations};
 use super::rows::{Rows, RowsError, load, load_all};
 use super::table::{self, Table, id_key};
 use crate::domain::configuration::Configuration;
-use crate::domain::entry::{Route, TagEntry, TagKey};
+use crate::domain::entry::{EntryRef, Route, TagEntry, TagKey};
 use crate::domain::epoch::Revision;
-use crate::domain::image::{RepositoryName, Tag};
+use crate::domain::image::{Reference, RepositoryName, Tag};
 use crate::domain::lease::{LeaseKey, SessionId};
 use crate::domain::principal::Token;
 use crate::domain::query::{ContentQuery, ContentView, TagView, TokenView, UpstreamContent};
 use crate::domain::registry::{GroupId, Link, UpstreamId};
-use crate::domain::row::{LastUse, Lease, Session};
+use crate::domain::row::{LastUse, Lease, Purge, Session};
 use crate::wire::Record;
 
 /// The whole configuration, as of `revision`.
@@ -57,14 +57,23 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
 }
 
 pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
-    let Some(route) = load::<Route>(rows, Table::Routes, &table::route_key(key))? else {
+    let Some(mut route) = load::<Route>(rows, Table::Routes, &table::route_key(key))? else {
         return Ok(TagView::default());
     };
+    for absence in std::mem::take(&mut route.not_here) {
+        let (repository, reference) = (key.repository.clone(), Reference::Tag(key.tag.clone()));
+        let entry = EntryRef { upstream: absence.upstream, repository, reference };
+        // An entry that was deleted since shows that the upstream got the tag after this answer.
+        let purge: Option<Purge> = load(rows, Table::Purges, &table::entry_key(&entry))?;
+        if purge.is_none_or(|purge| purge.at < absence.asked_at) {
+            route.not_here.push(absence);
+        }
+    }
     let entry = tag_entry(rows, route.upstream, &key.repository, &key.tag)?;
     Ok(TagView { route: Some(route), entry })
 }
 
-/// A tag of an upstream; `None` if it is void.
+/// A tag of an upstream, of any epoch.
 pub fn tag_entry(
     rows: &dyn Rows,
     id: UpstreamId,

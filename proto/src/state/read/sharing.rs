@@ -53,7 +53,8 @@ fn could_download_from(
     for (key, _) in rows.scan(Table::References, &prefix, None, EXAMINED_MAX)? {
         let entry = table::entry_of_reference_key(&key).ok_or_else(|| RowsError::invalid_key(Table::References))?;
         if upstream.settings.could_download_from(&other.settings, &entry.repository)
-            && content_access(rows, other, &entry.repository, digest)?.is_some()
+            && content_access(rows, other, &entry.repository, digest)?
+                .is_some_and(|access| other.id == upstream.id || !other.settings.was_rotated_after(access.created_at))
         {
             return Ok(true);
         }

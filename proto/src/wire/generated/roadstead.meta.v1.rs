@@ -102,6 +102,8 @@ pub struct Credentials {
     /// the IDs under keys that the current one replaces
     #[prost(bytes = "vec", repeated, tag = "4")]
     pub former_ids: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(uint64, optional, tag = "5")]
+    pub rotated_at: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rule {
@@ -1369,7 +1371,7 @@ pub struct Acquire {
     pub region: ::prost::alloc::string::String,
     /// token of an object that is missing or damaged
     #[prost(uint64, optional, tag = "6")]
-    pub replaces: ::core::option::Option<u64>,
+    pub unreadable: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Release {
@@ -1400,7 +1402,7 @@ pub struct Delivered {
     pub children: ::prost::alloc::vec::Vec<Descriptor>,
     /// object token
     #[prost(uint64, optional, tag = "9")]
-    pub replaces: ::core::option::Option<u64>,
+    pub unreadable: ::core::option::Option<u64>,
     /// copied from another region: content access was recorded before
     #[prost(bool, tag = "10")]
     pub copied: bool,
@@ -1936,6 +1938,8 @@ pub struct EntryQuery {
     pub page: u64,
     #[prost(uint64, tag = "4")]
     pub per_page: u64,
+    #[prost(bool, tag = "5")]
+    pub reserved: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EntryPage {
@@ -2055,6 +2059,9 @@ pub struct WatchRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchEvent {
+    /// The change at the revision `progress`. Not a kind of `Change`, because earlier gateways refuse unknown kinds.
+    #[prost(message, optional, tag = "3")]
+    pub tag: ::core::option::Option<TagChanged>,
     #[prost(oneof = "watch_event::Event", tags = "1, 2")]
     pub event: ::core::option::Option<watch_event::Event>,
 }
@@ -2068,6 +2075,13 @@ pub mod watch_event {
         #[prost(message, tag = "2")]
         Change(super::Change),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TagChanged {
+    #[prost(message, optional, tag = "1")]
+    pub entry: ::core::option::Option<EntryRef>,
+    #[prost(message, optional, tag = "2")]
+    pub row: ::core::option::Option<TagEntry>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Change {

@@ -15,7 +15,7 @@ use crate::domain::command::{Command, Proposal, PutToken};
 use crate::domain::configuration::{Configuration, ConfigurationQuota};
 use crate::domain::daily::{Day, UseCounts};
 use crate::domain::digest::Digest;
-use crate::domain::entry::{Absence, BlobLocation, ContentAccess, Descriptor, Route, TagEntry};
+use crate::domain::entry::{Absence, BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagEntry};
 use crate::domain::entry::{TagKey, Usage};
 use crate::domain::epoch::{Epoch, FencingToken, Revision};
 use crate::domain::fleet::{Fleet, FleetMember, Registration};
@@ -180,7 +180,10 @@ proptest! {
         assert_round_trip(&descriptor);
         assert_round_trip(&ContentAccess { size, media_type, kind, sha1, created_at, upstream_epoch });
         let (checked_at, upstream_etag) = (Timestamp(size), etag.clone());
-        assert_round_trip(&TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch });
+        let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch };
+        assert_round_trip(&row);
+        let tag = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };
+        assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(7), kind: Changed::Tag(tag, Box::new(row)) }));
         let absence =
             |(id, at, times)| Absence { upstream: UpstreamId(id), asked_at: Timestamp(at), times };
         let not_here = not_here.into_iter().map(absence).collect();
@@ -306,7 +309,7 @@ proptest! {
         assert_round_trip(&ObjectIndexing::Locations { after: after.clone() });
         assert_round_trip(&Indexing::Tags { after: after.clone() });
         assert_round_trip(&Indexing::ContentAccess { after });
-        assert_query_round_trip(Query::Entries(EntryQuery { upstream: UpstreamId(upstream), search, page, per_page }));
+        assert_query_round_trip(Query::Entries(EntryQuery { upstream: UpstreamId(upstream), search, reserved: page % 2 == 0, page, per_page }));
         assert_round_trip(&QueryResponse::Entry(entries.first().cloned()));
         assert_round_trip(&QueryResponse::Entries(EntryPage { entries, has_next, total, is_cut }));
     }

@@ -117,11 +117,8 @@ pub(super) fn sealed() -> impl Strategy<Value = SealedSecret> {
 
 pub(super) fn credentials() -> impl Strategy<Value = Credentials> {
     let ids = (any::<[u8; 16]>(), vec(any::<[u8; 16]>().prop_map(CredentialId), 0..3));
-    (".{0,9}", sealed(), ids).prop_map(|(username, password, (id, former_ids))| Credentials {
-        username,
-        password,
-        id: CredentialId(id),
-        former_ids,
+    (".{0,9}", sealed(), ids, any::<Option<u64>>()).prop_map(|(username, password, (id, former_ids), rotated_at)| {
+        Credentials { username, password, id: CredentialId(id), former_ids, rotated_at: rotated_at.map(Timestamp) }
     })
 }
 
@@ -156,7 +153,7 @@ pub(super) fn delivered() -> impl Strategy<Value = Delivered> {
             region,
             size,
             media_type,
-            (kind, sha1, children, replaces, (copied, lists_children, counts_children, group)),
+            (kind, sha1, children, unreadable, (copied, lists_children, counts_children, group)),
         )| {
             Delivered {
                 object,
@@ -166,7 +163,7 @@ pub(super) fn delivered() -> impl Strategy<Value = Delivered> {
                 kind,
                 sha1,
                 children,
-                replaces: replaces.map(FencingToken),
+                unreadable: unreadable.map(FencingToken),
                 copied,
                 lists_children,
                 group: group.map(GroupId),
@@ -434,10 +431,10 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         Command::OpenSession(Registration { gateway: GatewayId(gateway), region, address, version })
     });
     let acquire = (any::<(u64, u64)>(), lease_key(), entry(), region(), option::of(any::<u64>())).prop_map(
-        |((session, epoch), key, entry, region, replaces)| {
+        |((session, epoch), key, entry, region, unreadable)| {
             let (session, upstream_epoch) = (SessionId(session), Epoch(epoch));
-            let replaces = replaces.map(FencingToken);
-            Command::Acquire(AcquireRequest { session, key, entry, upstream_epoch, region, replaces })
+            let unreadable = unreadable.map(FencingToken);
+            Command::Acquire(AcquireRequest { session, key, entry, upstream_epoch, region, unreadable })
         },
     );
     let release =

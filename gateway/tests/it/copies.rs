@@ -1,0 +1,199 @@
+//! Which copy of an image is served: by all gateways the same, and whatever has changed around it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Fault, TokenAuth};
+use roadstead_proto::domain::command::{Command, CreateRegistry};
+use roadstead_proto::domain::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
+use roadstead_proto::meta::MetaStore as _;
+use roadstead_storage::testing::faulty::FaultyStore;
+use serde_json::json;
+
+use crate::manage::{ManagementWorld, v4};
+use crate::world::{OtherGateway, StoreKind, World, blob, eventually, manifest};
+
+const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+
+fn image(seed: u64) -> Image {
+    Image::builder(seed).layers(&[1_000]).build()
+}
+
+async fn two_upstreams() -> World {
+    World::with(vec![Config::default(), Config::default()], |_| {}).await
+}
+
+/// A second gateway that has served `a:x` from this upstream, like the first one.
+async fn both_have_served(world: &World, upstream: usize, image: &Image) -> OtherGateway {
+    world.upstreams[upstream].push("a", "x", image);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    world.tag_recorded_at(UpstreamId(upstream as u64 + 1), "a", "x").await;
+    let other = world.second_gateway().await;
+    assert_eq!(world.get_url(&other.url(&manifest("a", "x"))).await.digest(), image.digest());
+    other
+}
+
+/// What the second gateway serves first, after the first one has found a new image at the first upstream.
+async fn first_answer_after_push(world: &World, other: &OtherGateway, new: &Image) -> String {
+    world.upstream().push("a", "x", new);
+    eventually("the first gateway has the new image", async || {
+        world.get(&manifest("a", "x")).await.digest() == new.digest()
+    })
+    .await;
+    world.tag_recorded("a", "x").await;
+    // Gateways receive changes in order.
+    let registry = CreateRegistry {
+        group: GroupRef::Id(GroupId(1)),
+        create_group: false,
+        name: "later".parse().unwrap(),
+        description: None,
+        at_most: 10,
+    };
+    world.meta.propose(Command::CreateRegistry(registry)).await.unwrap();
+    let link = Command::Link { registry: RegistryId(2), upstream: UpstreamId(1), at_most: 10, across_groups: false };
+    world.meta.propose(link).await.unwrap();
+    let list = format!("{}/v2/virtual_registries/container/2/a/tags/list", other.base());
+    eventually("the second gateway has received a later change", async || world.get_url(&list).await.status == 200)
+        .await;
+    world.get_url(&other.url(&manifest("a", "x"))).await.digest()
+}
+
+#[tokio::test]
+async fn no_gateway_goes_back_to_the_image_of_a_lower_upstream() {
+    let world = two_upstreams().await;
+    let other = both_have_served(&world, 1, &image(1)).await;
+    world.clock.advance(Duration::from_secs(5));
+    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
+}
+
+#[tokio::test]
+async fn no_gateway_goes_back_to_the_previous_image_of_a_tag() {
+    let world = World::start().await;
+    let other = both_have_served(&world, 0, &image(1)).await;
+    world.clock.advance(VALIDITY - Duration::from_secs(60));
+    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
+}
+
+#[tokio::test]
+async fn no_gateway_goes_back_while_the_store_takes_no_manifests() {
+    let store = FaultyStore::in_memory();
+    let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    let other = both_have_served(&world, 0, &image(1)).await;
+    store.fail_everything();
+    world.clock.advance(VALIDITY - Duration::from_secs(60));
+    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
+}
+
+#[tokio::test]
+async fn a_tag_that_one_gateway_has_found_is_no_longer_missing_at_the_others() {
+    let validity = Duration::from_secs(2);
+    let world = World::with(vec![Config::default()], |settings| settings[0].validity = validity).await;
+    let other = world.second_gateway().await;
+    let pull = async || world.get_url(&other.url(&manifest("a", "x"))).await;
+    assert_eq!(pull().await.status, 404);
+    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
+    world.upstream().push("a", "x", &image(3));
+    world.clock.advance(validity);
+    assert_eq!(pull().await.digest(), image(3).digest());
+}
+
+#[tokio::test]
+async fn a_layer_is_no_longer_missing_once_a_manifest_names_it() {
+    let (world, image) = (World::start().await, image(1));
+    let layer = image.layers()[0].digest();
+    assert_eq!(world.get(&blob("a", layer)).await.status, 404);
+    world.upstream().push("a", "x", &image);
+    world.get(&manifest("a", "x")).await;
+    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+}
+
+#[tokio::test]
+async fn during_an_outage_the_present_order_selects_the_copy() {
+    let mut world = two_upstreams().await;
+    for (upstream, position) in [(1, 2), (2, 1)] {
+        world.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));
+        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(upstream).digest());
+        world.meta.propose(Command::MoveLink { id: LinkId(1), position }).await.unwrap();
+        world.restart().await;
+    }
+    world.clock.advance(VALIDITY);
+    world.upstream().stop().await;
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn a_new_password_keeps_the_cache_and_another_user_does_not() {
+    let credentials = Some(Credentials::new("robot", "right"));
+    let auth = Auth::Token(TokenAuth { credentials, anonymous: false, ..TokenAuth::default() });
+    let office = ManagementWorld::with(Config { auth, ..Config::default() }).await;
+    let (world, image) = (&office.world, image(1));
+    let sign_in_as = async |username: &str, password: &str| {
+        world.clock.advance(Duration::from_secs(1));
+        let changed =
+            office.admin().patch("/api/v1/upstreams/1", json!({ "username": username, "password": password })).await;
+        assert_eq!(changed.status, 200, "{changed:?}");
+    };
+    sign_in_as("robot", "right").await;
+    world.upstream().push("a", "x", &image);
+    let layer = image.layers()[0].digest();
+    for (path, digest) in [(manifest("a", "x"), image.digest()), (blob("a", layer), layer)] {
+        world.get(&path).await;
+        world.settle(digest).await;
+    }
+
+    sign_in_as("robot", "typo").await;
+    let stale = world.get(&manifest("a", "x")).await;
+    assert_eq!(stale.header("cache-status"), "roadstead; hit; ttl=0; detail=credentials_refused");
+    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+
+    sign_in_as("robot", "right").await;
+    assert!(world.get(&manifest("a", "x")).await.header("cache-status").ends_with("revalidated"));
+
+    sign_in_as("stranger", "right").await;
+    for path in [manifest("a", "x"), blob("a", layer)] {
+        assert_eq!(world.get(&path).await.status, 502, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_reserved_tag_is_listed_explained_and_deleted() {
+    let office = ManagementWorld::over(two_upstreams().await).await;
+    let (world, admin) = (&office.world, office.admin());
+    world.upstream().push("a", "x", &image(1));
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    let reserved = async || admin.get(&v4("upstreams/1/cache_entries?reserved=true")).await;
+    assert_eq!(reserved().await.body, json!([]));
+
+    world.upstream().set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
+    world.upstreams[1].push("a", "x", &image(2));
+    admin.delete(&v4("upstreams/1/cache")).await;
+    assert_eq!(world.get(&manifest("a", "x")).await.status, 404);
+    assert_eq!(reserved().await.each("relative_path"), [json!("a/manifests/x")]);
+    assert_eq!(admin.get("/api/v1/explain?registry_id=1&image=a:x").await.body["upstreams"][0]["reserved"], true);
+
+    let entry = format!("cache_entries/{}", reserved().await.body[0]["id"].as_str().unwrap());
+    assert_eq!(admin.delete(&v4(&entry)).await.status, 204);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(2).digest());
+}
+
+#[tokio::test]
+async fn an_image_keeps_a_layer_that_another_upstream_delivered_first() {
+    let office = ManagementWorld::over(two_upstreams().await).await;
+    let (world, image) = (&office.world, image(1));
+    let layer = image.layers()[0].digest();
+    for (upstream, tag) in [(0, "x"), (1, "y")] {
+        world.upstreams[upstream].push("a", tag, &image);
+        world.get(&manifest("a", tag)).await;
+        world.get(&blob("a", layer)).await;
+        world.settle(layer).await;
+    }
+    let blobs = v4("upstreams/2/cache_entries?search=blobs");
+    eventually("the second upstream has the layer", async || office.admin().get(&blobs).await.body != json!([])).await;
+    office.admin().delete(&v4("upstreams/1/cache")).await;
+    for upstream in &world.upstreams {
+        upstream.stop().await;
+    }
+    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+}
