@@ -12,7 +12,7 @@ use crate::domain::entry::{
 };
 use crate::domain::epoch::{Epoch, Revision};
 use crate::domain::image::{Reference, Tag};
-use crate::domain::lease::{AccessByHead, Completion, Delivered, TagVerdict};
+use crate::domain::lease::{AccessByHead, Completion, Delivered, LeaseKey, TagVerdict};
 use crate::domain::limits;
 use crate::domain::outcome::{Changed, CompletionResult, Outcome};
 use crate::domain::refusal::Refusal;
@@ -351,6 +351,28 @@ fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: 
     Ok(())
 }
 
+/// Whether the use of an entry is recorded. Clients also get content that is not stored, and no quota would count the rows of that.
+fn is_cached_or_fetched(
+    context: &Context<'_>,
+    region: Option<&RegionId>,
+    entry: &EntryRef,
+) -> Result<bool, ApplyError> {
+    let EntryRef { upstream, repository, reference } = entry;
+    let row = match reference {
+        Reference::Tag(tag) => context.rows.get(Table::Tags, &table::tag_key(*upstream, repository, tag))?,
+        Reference::Digest(digest) => {
+            context.rows.get(Table::ContentAccess, &table::content_key(*upstream, repository, digest))?
+        }
+    };
+    if row.is_some() || read::lease(context.rows, &LeaseKey::Manifest(entry.clone()))?.is_some() {
+        return Ok(true);
+    }
+    let upstream: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(upstream.0))?;
+    let (Some(upstream), Some(region), Some(digest)) = (upstream, region, reference.digest()) else { return Ok(false) };
+    let key = LeaseKey::Fill { region: region.clone(), source: upstream.settings.content_source(), digest: *digest };
+    Ok(read::lease(context.rows, &key)?.is_some())
+}
+
 pub(super) fn record_usage(
     context: &mut Context<'_>,
     region: Option<&RegionId>,
@@ -358,6 +380,10 @@ pub(super) fn record_usage(
 ) -> Result<Outcome, ApplyError> {
     let mut rows_left = limits::LAST_USED_ROWS_PER_REPORT;
     for touch in touches {
+        // Reports of earlier gateways, which name no group, are applied as members of their version do.
+        if touch.group.is_some() && !is_cached_or_fetched(context, region, &touch.entry)? {
+            continue;
+        }
         last_used::record_request(context, region, touch, &mut rows_left)?;
         last_used::add_group(context, &touch.entry, touch.group, false)?;
         if let (Some(region), Reference::Digest(digest)) = (region, &touch.entry.reference) {

@@ -12,7 +12,7 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::media::MediaType;
 use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::query::{EntryPage, EntryQuery};
-use roadstead_proto::domain::registry::{RegionId, UpstreamId};
+use roadstead_proto::domain::registry::{GroupId, RegionId, UpstreamId};
 use roadstead_proto::domain::row::{EntryCount, Indexed, Indexing};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::state::read;
@@ -439,4 +439,20 @@ fn a_page_has_at_most_a_hundred_entries() {
     let query = EntryQuery { upstream: UPSTREAM, search: None, reserved: false, page: 1, per_page: 5_000 };
     let page = read::entries(&world.rows, &query).unwrap();
     assert_eq!((page.entries.len(), page.has_next), (limits::ENTRIES_PER_PAGE_MAX, true));
+}
+
+#[test]
+fn downloads_of_content_that_is_not_stored_leave_no_rows() {
+    let mut world = indexed();
+    let (stored, served) = (tag(UPSTREAM, "a", "1"), tag(UPSTREAM, "a", "2"));
+    world.pull(&stored, b"manifest", MANIFEST);
+    let touch = |entry: &EntryRef| Touch {
+        entry: entry.clone(),
+        group: Some(GroupId(1)),
+        downloads: 1,
+        downloaded_at: Timestamp(1),
+    };
+    let touches = vec![touch(&stored), touch(&served), touch(&by_digest(UPSTREAM, "a", b"layer"))];
+    world.propose(Command::RecordUsage { region: Some(RegionId::default_region()), touches }).unwrap();
+    assert_eq!(world.rows.scan(Table::Usage, &[], None, 10).unwrap().len(), 1);
 }
