@@ -14,6 +14,7 @@
 //! | `puller/` | a client that pulls as containerd does |
 //! | `measure/` | the load generator of the benchmark |
 //! | `storm/` | random fault scenarios by seed, run against a gateway and checked |
+//! | `promises/` | a model of what the documentation promises about answers: random histories by seed, and their judge |
 //! | `history/` | records client operations on a store, and checks that they are linearizable |
 //!
 //! The commands of the program are in `command/`. The deterministic simulation of a whole cluster is another crate, in
@@ -25,6 +26,7 @@ pub mod history;
 pub mod image;
 pub mod index;
 pub mod measure;
+pub mod promises;
 pub mod puller;
 pub mod registry;
 pub mod storm;

@@ -7,7 +7,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::time::Timestamp;
 
 /// The start time of every run, in milliseconds since 1970.
-const BEGINNING_MS: i64 = 1_790_000_000_000;
+pub(crate) const BEGINNING_MS: i64 = 1_790_000_000_000;
 
 /// The time of the run plus the error of this host.
 #[derive(Debug, Clone, Default)]

@@ -5,6 +5,7 @@
 //! | `parent.rs` | many runs, each in its own process; first checks that runs are deterministic |
 //! | `scenario.rs` | the names of all scenarios, and the hosts, workload and timed faults that a seed gives |
 //! | `run.rs` | one run: number of clients, time limit, how each fault is applied, when all faults end |
+//! | `promises.rs` | the scenario `promises`, which has its own cluster, history and invariants |
 //! | `stage.rs` | the state that all hosts of a run share |
 //! | `hosts/` | the software on the hosts: nodes, gateways, clients |
 //! | `net.rs` | the simulated network behind the real code |
@@ -28,6 +29,7 @@ mod hosts;
 mod invariants;
 mod net;
 mod parent;
+mod promises;
 mod recording;
 mod run;
 mod sabotage;
@@ -107,14 +109,16 @@ fn main() -> ExitCode {
 }
 
 fn run_one(run_args: &RunArgs) -> ExitCode {
-    let Some(scenario) = scenario::of(&run_args.scenario, run_args.seed) else {
+    let scenario = scenario::of(&run_args.scenario, run_args.seed);
+    if scenario.is_none() && run_args.scenario != promises::NAME {
         eprintln!("unknown scenario `{}`: expected one of {}", run_args.scenario, scenario::NAMES.join(", "));
         return ExitCode::from(64);
-    };
+    }
     mad_turmoil::rand::set_rng(rand::SeedableRng::seed_from_u64(run_args.seed));
     roadstead_proto::offload::simulate(run_args.seed);
     let trace = (run_args.trace || run_args.trace_to.is_some())
         .then(|| trace::Trace::begin(run_args.trace_to.as_deref()).expect("cannot write the trace"));
+    let Some(scenario) = scenario else { return run_promises(run_args, trace) };
     let run_result = {
         let _clocks = mad_turmoil::time::SimClocksGuard::init();
         run::run(&scenario, run_args.seed, run_args.sabotage.as_deref().and_then(sabotage::named))
@@ -137,5 +141,27 @@ fn run_one(run_args: &RunArgs) -> ExitCode {
         events.len(),
         run_result.lasted.as_secs_f64()
     );
+    if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn run_promises(run_args: &RunArgs, trace: Option<trace::Trace>) -> ExitCode {
+    // Tokio confines a panic to its task, so the run would continue.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("{panic}");
+        std::process::exit(1);
+    }));
+    let history = {
+        let _clocks = mad_turmoil::time::SimClocksGuard::init();
+        promises::run(run_args.seed).expect("the run failed")
+    };
+    let text = history.to_string();
+    if let Some(path) = &run_args.history_to {
+        std::fs::write(path, &text).expect("cannot write the history");
+    }
+    let violations = roadstead_loadtest::promises::judge(&history, promises::TOLERANCE);
+    violations.iter().for_each(|violation| println!("violated {violation}"));
+    let (traced, lines) = trace.map(|trace| trace.end()).unwrap_or_default();
+    let hash = roadstead_proto::domain::digest::Digest::sha256(text.as_bytes()).hex();
+    println!("hash {hash:.16} trace {traced} answers {} lines {lines}", history.answers());
     if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -28,7 +28,7 @@ pub(crate) fn run(seeds: Range<u64>, scenarios: &[String], jobs: usize) -> ExitC
         [] => scenario::NAMES.map(str::to_owned).to_vec(),
         named => named.to_vec(),
     };
-    if let Some(unknown) = scenarios.iter().find(|name| scenario::of(name, 0).is_none()) {
+    if let Some(unknown) = scenarios.iter().find(|name| !scenario::NAMES.contains(&name.as_str())) {
         eprintln!("unknown scenario `{unknown}`: expected one of {}", scenario::NAMES.join(", "));
         return ExitCode::from(64);
     }

@@ -62,8 +62,18 @@ pub(crate) struct Scenario {
 }
 
 /// The names of all scenarios.
-pub(crate) const NAMES: [&str; 9] =
-    ["smoke", "herd", "leader_loss", "gateway_loss", "partition", "clock_skew", "s3_outage", "full_store", "mix"];
+pub(crate) const NAMES: [&str; 10] = [
+    "smoke",
+    "herd",
+    "leader_loss",
+    "gateway_loss",
+    "partition",
+    "clock_skew",
+    "s3_outage",
+    "full_store",
+    "mix",
+    crate::promises::NAME,
+];
 
 fn base() -> Scenario {
     Scenario {

@@ -9,10 +9,12 @@
 //! | `measure.rs` | `measure`: requests per second of a server, its processor time, and the printed report |
 //! | `s3.rs` | `s3`: an S3 server over a directory that checks signatures |
 //! | `storm.rs` | `storm`: which seeds are run, after how many failures it stops, and how violations are printed |
+//! | `promises.rs` | `promises`: runs the model of the promises against real processes |
 //! | `size.rs` | parses sizes such as `10MB` and `4MiB` |
 
 mod herd;
 mod measure;
+mod promises;
 mod run;
 mod run_report;
 mod s3;
@@ -39,6 +41,8 @@ pub(crate) enum Command {
     S3(s3::Args),
     /// Run random fault scenarios against a gateway and check the results. Each scenario is generated from a seed.
     Storm(storm::Args),
+    /// Check the answers of a cluster against the documentation, under random changes that a seed gives.
+    Promises(promises::Args),
 }
 
 impl Command {
@@ -50,6 +54,7 @@ impl Command {
             Command::Measure(args) => measure::run(args),
             Command::S3(args) => s3::run(args),
             Command::Storm(args) => storm::run(args),
+            Command::Promises(args) => promises::run(args),
         }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Args {
     parallel: u16,
 }
 
-fn seeds(text: &str) -> Result<Range<u64>, String> {
+pub(super) fn seeds(text: &str) -> Result<Range<u64>, String> {
     let malformed = || format!("`{text}` is not a valid range: expected FROM..TO, for example 0..200");
     let (from, to) = text.split_once("..").ok_or_else(malformed)?;
     let (from, to) = (from.parse().map_err(|_| malformed())?, to.parse().map_err(|_| malformed())?);

@@ -10,11 +10,14 @@ use roadstead_gateway::seal::Keyring;
 use roadstead_gateway::telemetry::Telemetry;
 use roadstead_gateway::upstream::HttpExchange;
 use roadstead_gateway::{Components, Gateway};
+use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::lease::GatewayId;
 use roadstead_proto::domain::registry::{RegionId, RegistryId};
+use roadstead_proto::meta::{Leases, MetaStore};
 use roadstead_proto::rpc::Dialer;
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::testing::faulty::FaultyStore;
 use tokio_util::sync::CancellationToken;
 
 use super::{ADMIN_PORT, GATEWAY_PORT, PEER_PORT, gateway_name, nodes_client, pause};
@@ -54,11 +57,39 @@ pub(crate) async fn run(stage: Stage, number: u64) -> turmoil::Result {
 
 async fn start(stage: &Stage, name: &str) -> Option<Gateway> {
     let recorder = stage.history.of(name);
+    let meta =
+        Arc::new(Recording::new(nodes_client(stage.nodes), recorder.clone(), stage.calls.clone(), stage.sabotage));
+    let exchange: Arc<dyn HttpExchange> = Arc::new(Exchange { upstream: Arc::clone(&stage.upstream), recorder });
+    let (clock, dialer) = (Arc::new(stage.clock(name)), Dialer::through(Arc::new(Network)));
+    let components = components(&stage.bucket, meta, exchange, clock, dialer).await?;
+    let storage = StorageSettings {
+        limit: stage.budget.map_or(StorageLimit::Unlimited, StorageLimit::Budget),
+        // The remains of a crash are deleted before the end of a run.
+        unknown_after: UNKNOWN_AFTER,
+        ..StorageSettings::default()
+    };
+    match Gateway::start(config(name, storage), components).await {
+        Ok(gateway) => Some(gateway),
+        Err(error) => {
+            tracing::debug!(%error, "cannot start the gateway");
+            None
+        }
+    }
+}
+
+/// The parts of a gateway. `None` if the bucket is unavailable.
+pub(crate) async fn components(
+    bucket: &Arc<FaultyStore>,
+    meta: Arc<impl MetaStore + Leases>,
+    exchange: Arc<dyn HttpExchange>,
+    clock: Arc<dyn Clock>,
+    dialer: Dialer,
+) -> Option<Components> {
     let telemetry = Telemetry::new().expect("telemetry needs no settings");
     let storage = roadstead_storage::config::Config::local("unused");
     let options = Options { part_bytes: PART_BYTES, ..Options::cloud(storage.upload_bytes, CHECKSUM_BYTES) };
     let keys = ChecksumKeys::new(&[1; 32], &[]);
-    let objects = match ObjectTier::open_cloud(Arc::clone(&stage.bucket), &keys, options).await {
+    let objects = match ObjectTier::open_cloud(Arc::clone(bucket), &keys, options).await {
         Ok(objects) => objects,
         Err(error) => {
             tracing::debug!(%error, "cannot open the bucket");
@@ -67,10 +98,7 @@ async fn start(stage: &Stage, name: &str) -> Option<Gateway> {
     };
     let segments = objects.segments();
     let store = roadstead_storage::open::stack(objects, &storage, &telemetry.meter());
-    let meta =
-        Arc::new(Recording::new(nodes_client(stage.nodes), recorder.clone(), stage.calls.clone(), stage.sabotage));
-    let exchange: Arc<dyn HttpExchange> = Arc::new(Exchange { upstream: Arc::clone(&stage.upstream), recorder });
-    let components = Components {
+    Some(Components {
         meta: Arc::clone(&meta) as Arc<_>,
         leases: meta,
         store,
@@ -78,13 +106,17 @@ async fn start(stage: &Stage, name: &str) -> Option<Gateway> {
         regions: HashMap::new(),
         identities: Arc::clone(&exchange),
         exchange,
-        clock: Arc::new(stage.clock(name)),
+        clock,
         keyring: Keyring::from_hex(KEY).expect("a key"),
         telemetry,
-        dialer: Dialer::through(Arc::new(Network)),
+        dialer,
         certificate: None,
-    };
-    let config = Config {
+    })
+}
+
+/// The settings of a gateway.
+pub(crate) fn config(name: &str, storage: StorageSettings) -> Config {
+    Config {
         gateway: GatewayId(name.to_owned()),
         region: RegionId::default_region(),
         peer_address: Some(format!("{name}:{PEER_PORT}")),
@@ -97,23 +129,11 @@ async fn start(stage: &Stage, name: &str) -> Option<Gateway> {
         spool_dir: Path::new(name).join("spool"),
         audit_dir: Path::new(name).join("audit"),
         min_free_bytes: 0,
-        storage: StorageSettings {
-            limit: stage.budget.map_or(StorageLimit::Unlimited, StorageLimit::Budget),
-            // The remains of a crash are deleted before the end of a run.
-            unknown_after: UNKNOWN_AFTER,
-            ..StorageSettings::default()
-        },
+        storage,
         redirects: None,
         prefetch: None,
         drain_delay: Duration::ZERO,
         drain_timeout: Duration::from_secs(10),
         timeouts: Timeouts::default(),
-    };
-    match Gateway::start(config, components).await {
-        Ok(gateway) => Some(gateway),
-        Err(error) => {
-            tracing::debug!(%error, "cannot start the gateway");
-            None
-        }
     }
 }
