@@ -16,11 +16,11 @@ use super::classify::{StatusResponse, check_content, is_broken_link};
 use super::client::{Hop, UpstreamClient};
 use super::credential_guard::Account;
 use super::deadline::Deadline;
-use super::error::{UpstreamAnswer, UpstreamFault};
+use super::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use super::forbidden_address::ReferredBy;
 use super::http_exchange::HttpResponse;
 use super::redirect::{self, is_redirect, led_by_redirect, redirect_target};
-use super::sign_in::SignIn;
+use super::sign_in::{SignIn, ping};
 use super::token::Authorization;
 use crate::meta::snapshot::{UpstreamCredentials, UpstreamView};
 
@@ -136,7 +136,13 @@ impl<'a> UpstreamRequest<'a> {
                 drop(permit);
                 match sign_in.by_challenge(&challenge, sent).await? {
                     UpstreamAnswer::Here(new) => (authorization, sign_ins) = (Some(new), sign_ins + 1),
-                    UpstreamAnswer::NotHere(miss) => return Ok(UpstreamAnswer::NotHere(miss)),
+                    UpstreamAnswer::NotHere(miss) => {
+                        // A firewall denies tokens too. Without a password, no sign-in has shown that the registry answers.
+                        if miss == UpstreamMiss::TokenDenied && !response.is_from_registry() {
+                            ping(client, view, None, deadline).await?;
+                        }
+                        return Ok(UpstreamAnswer::NotHere(miss));
+                    }
                 }
             } else if is_unproven_404 && method == Method::HEAD {
                 // Only the body shows who sent it.

@@ -142,6 +142,17 @@ async fn a_remembered_challenge_does_not_turn_a_blocked_address_into_a_missing_i
 }
 
 #[tokio::test]
+async fn a_remembered_token_does_not_turn_a_blocked_address_into_a_missing_image() {
+    let world = World::start().await;
+    let (front, gateway) =
+        Front::start(&world, |to, _| if to == To::Token { Reply::Issue("a") } else { Reply::AskForToken }).await;
+    assert_eq!(pull(&world, &gateway, "a").await, 404);
+    front.set(|_, _| Reply::Code(403, "DENIED"));
+    world.clock.advance(60 * SECOND);
+    assert_eq!(pull(&world, &gateway, "a").await, 502);
+}
+
+#[tokio::test]
 async fn a_list_is_requested_again_when_a_short_retry_after_is_over() {
     let world = world().await;
     world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS"), Fault::header("retry-after", "2")]);
