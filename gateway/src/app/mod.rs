@@ -212,7 +212,10 @@ impl Gateway {
             (Arc::clone(&self.services.metadata_cache), Arc::clone(&self.services.puller.lister));
         let notify = move |changed| {
             let purged = match changed {
-                Some(Changed::Tag(entry, row)) => return metadata_cache.tag_changed(entry, *row),
+                Some(Changed::Tag(entry, row)) => {
+                    lister.tag_changed(&entry, &row);
+                    return metadata_cache.tag_changed(entry, *row);
+                }
                 Some(Changed::Purged(entry)) => Some(entry.upstream),
                 _ => None,
             };

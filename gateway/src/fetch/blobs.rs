@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{ContentKind, ObjectKey};
+use roadstead_proto::domain::image::Reference;
 use roadstead_proto::meta::MetaStore;
 use roadstead_storage::blob::{BlobStore, BlobStream, SignedUrl};
 use roadstead_storage::error::StorageError;
@@ -31,6 +31,7 @@ use super::fill::priority::FillPriority;
 use super::fill::spool::SpoolSpace;
 use super::fills::{Fills, JoinedFill};
 use super::in_order::{NamedBy, ask_in_order};
+use super::manifests::entry_of;
 use super::region::Regions;
 use super::source::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
 use super::target::BlobTarget;
@@ -56,7 +57,6 @@ pub struct Blobs {
     store: Arc<dyn BlobStore>,
     regions: Arc<Regions>,
     objects: Arc<StoredObjects>,
-    clock: Arc<dyn Clock>,
     timeouts: Timeouts,
 }
 
@@ -72,7 +72,7 @@ fn is_blob(content: &AccessibleContent) -> bool {
 
 impl Blobs {
     pub fn new(context: &FetchContext, meta: Arc<dyn MetaStore>, space: SpoolSpace) -> Self {
-        let FetchContext { client, metadata, store, regions, objects, clock, timeouts, session, .. } = context.clone();
+        let FetchContext { client, metadata, store, regions, objects, timeouts, session, .. } = context.clone();
         let access = Arc::new(ContentAccessChecker {
             client: Arc::clone(&client),
             metadata: Arc::clone(&metadata),
@@ -82,7 +82,7 @@ impl Blobs {
             answer_timeout: timeouts.answer,
         });
         let fills = Arc::new(Fills::new(context, Arc::clone(&access), space));
-        Self { fills, access, metadata, client, store, regions, objects, clock, timeouts }
+        Self { fills, access, metadata, client, store, regions, objects, timeouts }
     }
 
     pub(super) fn objects(&self) -> &StoredObjects {
@@ -133,7 +133,7 @@ impl Blobs {
             return Ok(source);
         }
         let candidates = self.candidates(permit, digest, looked_up);
-        let found = ask_in_order(NamedBy::Digest, &candidates, |_, view| async move {
+        ask_in_order(NamedBy::Digest, &candidates, |_, view| async move {
             let (target, has_copy) = (self.target(permit, view, digest, looked_up), self.has_copy(view, looked_up));
             if !has_copy && let Some(Ok(miss)) = metadata.failures.get(view, &target.request_key()) {
                 return Ok(UpstreamAnswer::NotHere(miss));
@@ -145,11 +145,7 @@ impl Blobs {
             }
             answer
         })
-        .await;
-        if let Err(FetchError::NotFound) = found {
-            metadata.note_missing(permit.registry(), repository, digest, ContentKind::Blob, self.clock.now());
-        }
-        found
+        .await
     }
 
     /// The first upstream with access to the stored blob.
@@ -163,11 +159,14 @@ impl Blobs {
     }
 
     /// The upstreams to ask, in order. First those with content access to a copy in another region, because that copy
-    /// needs no upstream request.
+    /// needs no upstream request. Last those whose download has just failed: its client already had headers, and tries again.
     fn candidates(&self, permit: &Permit, digest: &Digest, looked_up: &DigestLookup) -> Vec<Arc<UpstreamView>> {
         let mut candidates = self.metadata.likely_first(permit.registry(), permit.repository(), digest, looked_up);
         candidates.retain(|view| !self.is_manifest(permit, view, digest, looked_up));
-        candidates.sort_by_cached_key(|view| !self.has_copy(view, looked_up));
+        let failed_at = |view: &UpstreamView| {
+            self.metadata.failures.download_failed_at(&entry_of(view, permit.repository(), Reference::Digest(*digest)))
+        };
+        candidates.sort_by_cached_key(|view| (!self.has_copy(view, looked_up), failed_at(view)));
         candidates
     }
 

@@ -91,6 +91,11 @@ impl FetchError {
         }
     }
 
+    /// Whether the request went in a circle. That depends on the way it came, and says nothing about the content.
+    pub(crate) fn is_loop(&self) -> bool {
+        self.denial().is_some_and(|denial| denial.status == http::StatusCode::LOOP_DETECTED)
+    }
+
     /// Whether an upstream failed to answer. Not if this gateway is the cause: the upstream may have the content.
     pub(super) fn is_fault(&self) -> bool {
         match self {

@@ -76,6 +76,9 @@ struct FillGuard {
 
 impl Drop for FillGuard {
     fn drop(&mut self) {
+        if self.fill.has_no_bytes() {
+            self.fills.metadata.failures.download_failed(self.fill.target().entry());
+        }
         self.fills.remove(&self.fill);
         // Takes effect only if the task ended without a result: a final state stays.
         self.fill.abandon();

@@ -67,6 +67,13 @@ where
         self.failures.remove_if(|(list, _)| is_purged(list));
     }
 
+    /// Forgets that an upstream does not have a list.
+    pub(super) fn forget_missing(&self, list: &ListKey<S>) {
+        if let Some((UpstreamAnswer::NotHere(_), _)) = self.cached.get(list) {
+            self.cached.remove(list);
+        }
+    }
+
     /// The list of one upstream. `request` fetches it if no fresh one is cached.
     pub(super) async fn of<F>(
         &self,
@@ -97,7 +104,7 @@ where
                 match &answer {
                     Ok(answer) => cached.insert(key.0, (answer.clone(), credential), validity(answer)),
                     Err(error) if error.applies_to_others() => {
-                        if error.denial().is_some() || matches!(error, FetchError::Withdrawn { .. }) {
+                        if error.denial().is_some() {
                             cached.remove(&key.0);
                         }
                         let validity = error.retry_after().unwrap_or(Duration::MAX).min(limits::FAULT_TTL);

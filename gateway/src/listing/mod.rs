@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::digest::Digest;
+use roadstead_proto::domain::entry::{EntryRef, TagEntry};
 use roadstead_proto::domain::registry::UpstreamId;
 
 use crate::concurrency::{ConcurrencyLimits, Requester};
@@ -65,6 +66,11 @@ impl Lister {
             referrers: ListCache::new(referrers::weight, clock),
             unions: ConcurrencyLimits::new(CONCURRENT_UNIONS, CONCURRENT_UNIONS),
         }
+    }
+
+    /// Applies an announced change of a tag: its repository may be new.
+    pub fn tag_changed(&self, tag: &EntryRef, row: &TagEntry) {
+        self.tags.forget_missing(&(tag.upstream, row.upstream_epoch, tag.repository.clone(), ()));
     }
 
     /// Drops the cached lists of an upstream after a purge, or all lists when the metadata watch missed changes.

@@ -105,6 +105,8 @@ pub struct RegistryView {
     pub registry: Arc<Registry>,
     /// In lookup order.
     pub upstreams: Vec<Arc<UpstreamView>>,
+    /// Whether it is reduced to an upstream that the client named. Its pulls say nothing about the whole registry.
+    pub is_narrowed: bool,
     /// Whether any of its upstreams has rules or owned names.
     pub has_rules: bool,
     /// The same registry, reduced to the one upstream that serves a namespace.
@@ -157,7 +159,7 @@ impl RegistryView {
             })
             .collect();
         let has_rules = upstreams.iter().any(|view| view.has_rules());
-        Self { registry, upstreams, has_rules, namespaces }
+        Self { registry, upstreams, is_narrowed: false, has_rules, namespaces }
     }
 
     /// The registry reduced to one upstream, which the client named.
@@ -165,6 +167,7 @@ impl RegistryView {
         Self {
             registry: Arc::clone(registry),
             upstreams: vec![Arc::clone(upstream)],
+            is_narrowed: true,
             has_rules: upstream.has_rules(),
             namespaces: HashMap::new(),
         }
@@ -173,7 +176,7 @@ impl RegistryView {
     /// The registry reduced to the upstreams whose rules allow a pull.
     pub fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
         let registry = Arc::clone(&self.registry);
-        Self { registry, upstreams, has_rules: self.has_rules, namespaces: HashMap::new() }
+        Self { registry, upstreams, namespaces: HashMap::new(), ..*self }
     }
 
     /// The linked upstream with this id.

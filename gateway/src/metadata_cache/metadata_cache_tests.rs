@@ -56,8 +56,8 @@ fn rows_that_were_requested_before_a_purge_are_not_kept() {
     };
     let requested = tag();
     requested.set_entry(entry.clone());
-    assert!(tag().get().entry.is_some());
+    assert!(tag().entry().is_some());
     cache.forget();
     requested.set_entry(entry);
-    assert!(tag().get().entry.is_none());
+    assert!(tag().entry().is_none());
 }

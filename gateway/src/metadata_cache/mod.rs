@@ -20,14 +20,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::{Absence, ContentKind, Descriptor, EntryRef, ObjectKey, TagEntry, TagKey};
+use roadstead_proto::domain::entry::{ContentKind, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey};
 use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::object::SizedObject;
 use roadstead_proto::domain::query::{Consistency, ContentQuery};
 use roadstead_proto::domain::registry::{RegionId, UpstreamId};
-use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::meta::{MetaError, MetaStore};
 
 use self::recent_failures::RecentFailures;
@@ -289,22 +288,6 @@ impl MetadataCache {
         views
     }
 
-    /// Notes that no upstream has a digest. Those whose manifests name it have deleted that image.
-    pub fn note_missing(
-        &self,
-        registry: &RegistryView,
-        repository: &RepositoryName,
-        digest: &Digest,
-        kind: ContentKind,
-        now: Timestamp,
-    ) {
-        for view in &registry.upstreams {
-            if self.descriptor(view, repository, digest).is_some_and(|child| child.kind == kind) {
-                self.failures.remember_deleted_image(view, repository, now);
-            }
-        }
-    }
-
     /// A tag of an upstream, as far as it is known without a read of the metadata. From now on it receives announced changes.
     pub fn tag(&self, view: &UpstreamView, repository: &RepositoryName, tag: &Tag) -> CachedTag {
         self.tags.get_or_default(&(view.upstream.id, repository.clone(), tag.clone()))
@@ -349,30 +332,42 @@ impl MetadataCache {
             registry.upstreams.iter().map(|view| (Arc::clone(view), self.tag(view, repository, tag))).collect();
         let entries =
             futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
-        let (entries, absences) = tokio::join!(entries, self.absences(registry, repository, tag, Consistency::Local));
+        let (entries, route) = tokio::join!(entries, self.route(registry, repository, tag, Consistency::Local));
+        let (Some(route), id) = (route, registry.registry.id) else { return tags };
         // Without its entry, it is unknown whether an upstream has delivered the tag since.
         for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
-            if let Some(absence) = absences.iter().find(|absence| absence.upstream == view.upstream.id) {
-                cached.merge_absence(*absence, registry.registry.routing);
+            let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
+            if route.upstream == view.upstream.id {
+                cached.set_served(id);
+            } else if let Some(absence) = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id)
+                && Some((route.routing, absence.asked_at)) > known
+            {
+                cached.set_absence(id, *absence, route.routing);
             }
         }
         tags
     }
 
-    /// The recorded absences of a tag at the upstreams of a registry. None if the metadata is unavailable.
-    pub async fn absences(
+    /// The recorded route of a registry to a tag. `None` also if the metadata is unavailable.
+    pub async fn route(
         &self,
         registry: &RegistryView,
         repository: &RepositoryName,
         tag: &Tag,
         consistency: Consistency,
-    ) -> Vec<Absence> {
-        if registry.upstreams.len() < 2 {
-            return Vec::new();
+    ) -> Option<Route> {
+        if registry.is_narrowed {
+            return None;
         }
         let key = TagKey { registry: registry.registry.id, repository: repository.clone(), tag: tag.clone() };
-        let route = self.meta.tag(&key, consistency).await.unwrap_or_default().route;
-        route.filter(|route| route.routing == registry.registry.routing).map(|route| route.not_here).unwrap_or_default()
+        self.meta.tag(&key, consistency).await.ok()?.route
+    }
+
+    /// Records a route that no request to its upstream has led to.
+    pub async fn record_route(&self, key: TagKey, route: Route) {
+        if let Err(error) = self.meta.propose(Command::RecordRoute(key, route)).await {
+            tracing::debug!(%error, "the route to a tag was not recorded: other gateways ask the upstreams again");
+        }
     }
 
     /// Whether an upstream has ever delivered anything of a repository.

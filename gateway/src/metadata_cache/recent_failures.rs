@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::entry::{ContentKind, EntryRef};
@@ -16,6 +17,9 @@ use crate::cache::Cache;
 use crate::meta::snapshot::UpstreamView;
 use crate::remembered::Remembered;
 use crate::upstream::error::{UpstreamFault, UpstreamMiss};
+
+/// How long other upstreams are asked first for a blob whose download has failed: longer than clients retry.
+const FAILED_DOWNLOAD_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// A request for a manifest or blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -42,6 +46,8 @@ pub struct RecentFailures {
     deleted_images: Cache<(UpstreamId, Epoch, RepositoryName), Timestamp>,
     /// Whether there are any. Nearly always false, so that warm pulls need no lookup.
     has_deleted_images: AtomicBool,
+    downloads: Remembered<EntryRef, Timestamp>,
+    clock: Arc<dyn Clock>,
 }
 
 /// A response applies only while this stays the same.
@@ -51,9 +57,13 @@ fn account(view: &UpstreamView) -> (Epoch, CredentialId) {
 
 impl RecentFailures {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        let (entries, deleted_images) =
-            (Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock), Cache::new(limits::TOKENS_IN_MEMORY));
-        Self { entries, deleted_images, has_deleted_images: AtomicBool::new(false) }
+        Self {
+            entries: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            deleted_images: Cache::new(limits::TOKENS_IN_MEMORY),
+            has_deleted_images: AtomicBool::new(false),
+            downloads: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            clock,
+        }
     }
 
     pub(super) fn clear(&self) {
@@ -62,10 +72,14 @@ impl RecentFailures {
         self.deleted_images.clear();
     }
 
-    /// Remembers that an upstream has deleted an image whose manifest is cached.
-    pub fn remember_deleted_image(&self, view: &UpstreamView, repository: &RepositoryName, now: Timestamp) {
-        self.deleted_images.insert((view.upstream.id, view.upstream.epoch, repository.clone()), now);
-        self.has_deleted_images.store(true, Ordering::Relaxed);
+    /// Remembers that the download of a blob has failed.
+    pub fn download_failed(&self, blob: EntryRef) {
+        self.downloads.insert(blob, self.clock.now(), FAILED_DOWNLOAD_TTL);
+    }
+
+    /// When the download of a blob last failed, if that was recently.
+    pub fn download_failed_at(&self, blob: &EntryRef) -> Option<Timestamp> {
+        self.downloads.get(blob)
     }
 
     /// When a repository was last found to have a cached manifest of a deleted image.
@@ -78,6 +92,11 @@ impl RecentFailures {
 
     /// Remembers a response that has just arrived.
     pub fn insert(&self, view: &UpstreamView, key: RequestKey, failure: Failure) {
+        if key.is_named && failure.is_ok() {
+            let repository = (view.upstream.id, view.upstream.epoch, key.entry.repository.clone());
+            self.deleted_images.insert(repository, self.clock.now());
+            self.has_deleted_images.store(true, Ordering::Relaxed);
+        }
         let time = if failure.is_ok() { limits::NOT_HERE_TTL } else { limits::FAULT_TTL };
         self.entries.insert(key, (account(view), failure), time);
     }

@@ -1,33 +1,59 @@
-//! What each upstream last answered for a tag. Registries, their order and their rules are not part of it: they decide when the tag
-//! is served which of the answers counts.
+//! What each upstream last answered for a tag. The entry is the same for all registries, whatever their order and their rules are.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use roadstead_proto::domain::entry::{Absence, TagEntry};
 use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::domain::registry::RegistryId;
 
 /// A tag of one upstream. Clones share their state. A purge removes the tag from the cache, so that an answer that was requested
 /// before the purge reaches only the requests that already hold a clone.
 #[derive(Debug, Clone, Default)]
-pub struct CachedTag(Arc<RwLock<TagAnswers>>);
+pub struct CachedTag(Arc<RwLock<SharedTag>>);
 
-/// The last answers of an upstream for a tag.
+#[derive(Debug, Default)]
+struct SharedTag {
+    entry: Option<TagEntry>,
+    is_recorded: bool,
+    /// The fields of [`TagAnswers`] that belong to a registry.
+    registries: BTreeMap<RegistryId, (Option<(Absence, Revision)>, bool)>,
+}
+
+/// The last answers of an upstream for a tag, as one registry knows them.
 #[derive(Debug, Clone, Default)]
 pub struct TagAnswers {
     /// Set if it has delivered the tag, in any epoch.
     pub entry: Option<TagEntry>,
-    /// Set if a lookup went on to a lower upstream, with the revision of the configuration at that time.
+    /// Set if a lookup went on to a lower upstream, with the registry's routing revision at that time.
     pub absence: Option<(Absence, Revision)>,
+    /// Whether the registry has served the tag from this upstream.
+    pub was_served: bool,
 }
 
 impl CachedTag {
-    pub fn get(&self) -> TagAnswers {
+    fn read(&self) -> RwLockReadGuard<'_, SharedTag> {
         // A poisoned lock stays usable: every critical section only assigns.
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut TagAnswers)) {
-        change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner));
+    pub fn entry(&self) -> Option<TagEntry> {
+        self.read().entry.clone()
+    }
+
+    /// Whether the metadata has an entry, so that other gateways may serve it.
+    pub fn is_recorded(&self) -> bool {
+        self.read().is_recorded
+    }
+
+    pub fn get(&self, registry: RegistryId) -> TagAnswers {
+        let shared = self.read();
+        let (absence, was_served) = shared.registries.get(&registry).copied().unwrap_or_default();
+        TagAnswers { entry: shared.entry.clone(), absence, was_served }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut SharedTag) -> T) -> T {
+        change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Keeps what the upstream has just answered to this gateway.
@@ -37,6 +63,7 @@ impl CachedTag {
 
     /// Keeps a row of the metadata, unless a later answer is known. An announced row is the later one of two with the same time.
     pub(super) fn merge_entry(&self, entry: TagEntry, is_announced: bool) {
+        self.change(|shared| shared.is_recorded = true);
         self.replace_entry(entry, |new, known| {
             (new.upstream_epoch, new.checked_at, is_announced) > (known.upstream_epoch, known.checked_at, false)
         });
@@ -52,15 +79,12 @@ impl CachedTag {
         });
     }
 
-    pub fn set_absence(&self, absence: Absence, revision: Revision) {
-        self.change(|answers| answers.absence = Some((absence, revision)));
+    /// Notes that a registry serves the tag from this upstream. Returns whether that is new.
+    pub fn set_served(&self, registry: RegistryId) -> bool {
+        self.change(|shared| !std::mem::replace(&mut shared.registries.entry(registry).or_default().1, true))
     }
 
-    /// Keeps an absence that the metadata has for a registry with this routing, unless a later one is known.
-    pub(super) fn merge_absence(&self, absence: Absence, routing: Revision) {
-        self.change(|answers| match answers.absence {
-            Some((known, revision)) if revision >= routing && known.asked_at >= absence.asked_at => {}
-            _ => answers.absence = Some((absence, routing)),
-        });
+    pub fn set_absence(&self, registry: RegistryId, absence: Absence, routing: Revision) {
+        self.change(|shared| shared.registries.entry(registry).or_default().0 = Some((absence, routing)));
     }
 }

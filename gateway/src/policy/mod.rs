@@ -103,9 +103,8 @@ impl Permit {
         &self.repository
     }
 
-    /// The revision of the configuration that allows the pull.
-    pub fn revision(&self) -> Revision {
-        self.revision
+    pub fn registry_id(&self) -> RegistryId {
+        self.registry.registry.id
     }
 
     /// Whether the configuration is still the one that allows the pull.

@@ -79,6 +79,8 @@ pub(super) struct FreshEntry<'a> {
     pub(super) status: CacheStatus,
     /// Whether it is time to ask a higher upstream again.
     pub(super) is_recheck_due: bool,
+    /// Whether the registry has served the tag from this upstream before.
+    pub(super) was_served: bool,
 }
 
 /// A tag at the upstreams that a pull may use.
@@ -108,10 +110,20 @@ impl CachedCopies {
         Arc::new(state)
     }
 
-    /// The copy that may be served now while upstreams fail: that of the first upstream that has delivered the tag.
+    /// The copy that is served if a higher upstream does not answer. That one may have another image of the name, so the registry must
+    /// have served the tag before: the copy may have been fetched for another registry, or for a client that named the upstream.
+    pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
+        let copy = self.usable_copy(permit, state).await?;
+        let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).was_served);
+        let mut higher =
+            permit.registry().upstreams.iter().take_while(|view| view.upstream.id != copy.view.upstream.id);
+        (was_served || higher.all(|view| may_be_skipped(view))).then_some(copy)
+    }
+
+    /// The copy that may be served now while its upstream fails: that of the first upstream that has delivered the tag.
     pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         for (view, cached) in &state.upstreams {
-            let Some(entry) = cached.get().entry else { continue };
+            let Some(entry) = cached.entry() else { continue };
             if is_usable(view, &entry, self.clock.now())
                 && let Some(copy) = self.load(permit, state, view, entry).await
             {
@@ -160,7 +172,13 @@ impl CachedCopies {
             let status = self.fresh_status(view, permit.repository(), &entry, now)?;
             // Pulls through another registry keep the entry fresh, but do not ask the higher upstreams of this one.
             let were_asked = oldest < validity || validity.is_zero() || status == CacheStatus::Stretched;
-            return were_asked.then_some(FreshEntry { view, entry, status, is_recheck_due });
+            return were_asked.then_some(FreshEntry {
+                view,
+                entry,
+                status,
+                is_recheck_due,
+                was_served: answers.was_served,
+            });
         }
         None
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::ContentKind;
 use roadstead_proto::domain::image::Reference;
@@ -26,20 +25,14 @@ use crate::upstream::error::UpstreamAnswer;
 pub(super) struct DigestResolver {
     metadata: Arc<MetadataCache>,
     manifests: Arc<Manifests>,
-    clock: Arc<dyn Clock>,
     /// How long one upstream may take to answer.
     timeout: Duration,
     running: SingleFlight<LookupKey, ResolveResult>,
 }
 
 impl DigestResolver {
-    pub(super) fn new(
-        metadata: Arc<MetadataCache>,
-        manifests: Arc<Manifests>,
-        clock: Arc<dyn Clock>,
-        timeout: Duration,
-    ) -> Self {
-        Self { metadata, manifests, clock, timeout, running: SingleFlight::default() }
+    pub(super) fn new(metadata: Arc<MetadataCache>, manifests: Arc<Manifests>, timeout: Duration) -> Self {
+        Self { metadata, manifests, timeout, running: SingleFlight::default() }
     }
 
     pub(super) fn in_memory(&self, permit: &Permit, digest: &Digest) -> Option<Resolved> {
@@ -98,12 +91,7 @@ impl DigestResolver {
             }
         }
         let candidates = self.metadata.likely_first(registry, repository, digest, &lookup);
-        let found =
-            ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters)).await;
-        if let Err(FetchError::NotFound) = found {
-            self.metadata.note_missing(registry, repository, digest, ContentKind::Manifest, self.clock.now());
-        }
-        found
+        ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters)).await
     }
 
     async fn ask(

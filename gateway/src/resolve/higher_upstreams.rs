@@ -38,7 +38,7 @@ impl HigherUpstreams {
     pub(super) fn recheck(self: &Arc<Self>, permit: &Permit, tag: &Tag, now: Timestamp) {
         for (position, view) in permit.registry().upstreams.iter().enumerate() {
             let cached = self.copies.metadata.tag(view, permit.repository(), tag);
-            let Some(absence) = absence(permit, view, &cached.get()) else { return };
+            let Some(absence) = absence(permit, view, &cached.get(permit.registry_id())) else { return };
             if !self.is_due(view, &absence, now) {
                 continue;
             }
@@ -46,7 +46,11 @@ impl HigherUpstreams {
             let Some(running) = self.permits.try_take(&permit.group()) else { return };
             // Noting the attempt now keeps other pulls from asking the same upstream.
             let times = absence.times.saturating_add(1);
-            cached.set_absence(Absence { asked_at: now, times, ..absence }, permit.revision());
+            cached.set_absence(
+                permit.registry_id(),
+                Absence { asked_at: now, times, ..absence },
+                permit.registry().registry.routing,
+            );
             let (higher_upstreams, permit, tag) = (Arc::clone(self), permit.clone(), tag.clone());
             self.tasks.spawn(async move {
                 let _running = running;
@@ -74,12 +78,16 @@ impl HigherUpstreams {
         if !request.is_coordinated() {
             return Ok(());
         }
-        let recorded = copies.metadata.absences(registry, repository, tag, Consistency::Linearizable).await;
+        let route = copies.metadata.route(registry, repository, tag, Consistency::Linearizable).await;
+        let recorded = route
+            .filter(|route| route.routing == registry.registry.routing)
+            .map(|route| route.not_here)
+            .unwrap_or_default();
         let state = &*copies.read(permit, tag).await;
         if let Some(absence) = recorded.iter().find(|absence| absence.upstream == view.upstream.id)
             && !self.is_due(view, absence, copies.clock.now())
         {
-            state.upstreams[position].1.set_absence(*absence, permit.revision());
+            state.upstreams[position].1.set_absence(permit.registry_id(), *absence, permit.registry().registry.routing);
             return Ok(());
         }
         let tag_request = TagRequest { copies, permit, state, position, newer_than: None };

@@ -74,7 +74,7 @@ impl Resolver {
         let manifests = Arc::new(Manifests::new(context, manifest_memory));
         let FetchContext { client, metadata, session, clock, timeouts, metrics, tasks, .. } = context.clone();
         let timeout = timeouts.answer;
-        let digests = DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), Arc::clone(&clock), timeout);
+        let digests = DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout);
         let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
         let copies = Arc::new(CachedCopies { client: Arc::clone(&client), metadata, manifests, clock });
         let lookups =
@@ -89,7 +89,8 @@ impl Resolver {
             permits: permits.clone(),
             refreshed: Cache::new(REFRESHES_IN_MEMORY),
         });
-        let higher_upstreams = Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks, permits });
+        let higher_upstreams =
+            Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks: tasks.clone(), permits });
         let tags = TagResolver {
             metrics,
             copies,
@@ -99,6 +100,7 @@ impl Resolver {
             running_reads: SingleFlight::default(),
             stale_timeout: timeouts.stale,
             slow_lookups,
+            tasks,
         };
         Self { tags, digests: Arc::new(digests) }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_proto::domain::epoch::{Epoch, Revision};
 use roadstead_proto::domain::image::{Reference, RepositoryName};
-use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_proto::domain::registry::{RegistryId, UpstreamId};
 
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::FetchError;
@@ -33,6 +33,8 @@ pub(super) type ResolveResult = Result<Resolved, FetchError>;
 /// of an upstream, and a purge.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct LookupKey {
+    /// `None` if the client named the upstream.
+    registry: Option<RegistryId>,
     routing: Revision,
     upstreams: Vec<(UpstreamId, Epoch)>,
     repository: RepositoryName,
@@ -44,6 +46,7 @@ impl LookupKey {
     pub(super) fn new(permit: &Permit, reference: Reference, generation: CacheGeneration) -> Self {
         let registry = permit.registry();
         Self {
+            registry: (!registry.is_narrowed).then_some(registry.registry.id),
             routing: registry.registry.routing,
             upstreams: registry.upstreams.iter().map(|view| (view.upstream.id, view.upstream.epoch)).collect(),
             repository: permit.repository().clone(),

@@ -7,11 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_proto::domain::entry::{Freshness, TagEntry};
+use roadstead_proto::domain::entry::{Freshness, Route, TagEntry, TagKey};
 use roadstead_proto::domain::image::{Reference, Tag};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::time::Timestamp;
+use tokio_util::task::TaskTracker;
 
 use super::cached_copy::{CachedCopies, CachedCopy, FreshEntry, TagState, absence};
 use super::higher_upstreams::HigherUpstreams;
@@ -51,14 +52,22 @@ pub(super) struct TagResolver {
     pub(super) stale_timeout: Duration,
     /// Tags whose upstream lookup took longer than that. Requests for such a tag get the stale copy at once.
     pub(super) slow_lookups: Remembered<LookupKey, ()>,
+    pub(super) tasks: TaskTracker,
 }
 
 impl TagResolver {
     pub(super) fn in_memory(&self, permit: &Permit, tag: &Tag) -> Option<Resolved> {
         let (CachedCopies { metadata, manifests, clock, .. }, repository) = (&*self.copies, permit.repository());
-        let answers = permit.registry().upstreams.iter().map(|view| metadata.tag(view, repository, tag).get());
+        let answers = permit
+            .registry()
+            .upstreams
+            .iter()
+            .map(|view| metadata.tag(view, repository, tag).get(permit.registry_id()));
         let now = clock.now();
-        let fresh = self.copies.fresh_entry(permit, answers, now)?;
+        let fresh = self
+            .copies
+            .fresh_entry(permit, answers, now)
+            .filter(|fresh| fresh.was_served || permit.registry().is_narrowed)?;
         let digest = &fresh.entry.digest;
         let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
         Some(self.serve_fresh(permit, tag, &fresh, manifest, now))
@@ -72,7 +81,7 @@ impl TagResolver {
         manifest: Manifest,
         now: Timestamp,
     ) -> Resolved {
-        let FreshEntry { view, ref entry, status, is_recheck_due } = *fresh;
+        let FreshEntry { view, ref entry, status, is_recheck_due, .. } = *fresh;
         self.refresh_ahead.refresh_if_due(permit, tag, view, entry, now);
         if is_recheck_due {
             self.higher_upstreams.recheck(permit, tag, now);
@@ -83,7 +92,7 @@ impl TagResolver {
     /// The fresh entry of a tag that was read, if its manifest is cached.
     async fn fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
         state.copy.as_ref()?;
-        let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get()).collect();
+        let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get(permit.registry_id())).collect();
         let fresh = self.copies.fresh_entry(permit, answers.into_iter(), self.copies.clock.now())?;
         let copy = self.copies.load(permit, state, fresh.view, fresh.entry.clone()).await?;
         Some((fresh, copy.manifest))
@@ -98,12 +107,13 @@ impl TagResolver {
         if let Some((fresh, manifest)) = self.fresh(permit, &state).await
             && Some(fresh.entry.checked_at) > newer_than
         {
+            self.record_route(permit, &state, fresh.view.upstream.id);
             return Ok(self.serve_fresh(permit, tag, &fresh, manifest, self.copies.clock.now()));
         }
         let stale = async {
             let reason = self.waited_enough(permit, key, state.copy.as_ref()?).await;
             // Another gateway may have replaced the copy meanwhile.
-            Some(self.copies.usable_copy(permit, &state).await?.stale(reason, self.copies.clock.now()))
+            Some(self.copies.fallback_copy(permit, &state).await?.stale(reason, self.copies.clock.now()))
         };
         let resolved = tokio::select! {
             biased;
@@ -113,7 +123,24 @@ impl TagResolver {
         if let CacheStatus::Stale { reason, .. } = resolved.status {
             self.metrics.served_stale(reason);
         }
+        self.record_route(permit, &state, resolved.upstream);
         Ok(resolved)
+    }
+
+    /// Records that the registry serves a copy that it has not fetched itself, so that it still does after a restart.
+    fn record_route(&self, permit: &Permit, state: &TagState, upstream: UpstreamId) {
+        let (registry, mut not_here) = (permit.registry_id(), Vec::new());
+        for (view, cached) in &state.upstreams {
+            if view.upstream.id != upstream {
+                not_here.extend(absence(permit, view, &cached.get(registry)));
+            } else if !permit.registry().is_narrowed && cached.set_served(registry) {
+                let key = TagKey { registry, repository: permit.repository().clone(), tag: state.tag.clone() };
+                let route = Route { upstream, not_here, routing: permit.registry().registry.routing };
+                let metadata = Arc::clone(&self.copies.metadata);
+                self.tasks.spawn(async move { metadata.record_route(key, route).await });
+                return;
+            }
+        }
     }
 
     /// Returns when a request with a stale copy no longer waits for the upstream lookup, with the reason.
@@ -142,7 +169,8 @@ impl TagResolver {
         }
         let mut delivered = None;
         for (view, cached) in &state.upstreams {
-            let (answers, key) = (cached.get(), entry_of(view, repository, Reference::Tag(tag.clone())));
+            let (answers, key) =
+                (cached.get(permit.registry_id()), entry_of(view, repository, Reference::Tag(tag.clone())));
             let recent = copies.metadata.failures.get(view, &RequestKey::of_tag(key));
             if absence(permit, view, &answers).is_some() || matches!(recent, Some(Ok(_))) {
                 forecast.not_here.push(view.upstream.id);

@@ -58,7 +58,12 @@ impl TagRequest<'_> {
     /// The copy of the upstream, if it is fresh enough. Another registry or gateway may have fetched it.
     pub(super) async fn fresh_copy(&self) -> Option<Resolved> {
         let ((view, cached), now) = (&self.state.upstreams[self.position], self.copies.clock.now());
-        let entry = cached.get().entry.filter(|entry| Some(entry.checked_at) > self.newer_than)?;
+        let entry = cached.entry().filter(|entry| Some(entry.checked_at) > self.newer_than)?;
+        // A higher upstream that is skipped now may have delivered a newer image.
+        let mut higher = self.state.upstreams[..self.position].iter().filter_map(|(_, higher)| higher.entry());
+        if higher.any(|higher| higher.checked_at > entry.checked_at) {
+            return None;
+        }
         let status = self.copies.fresh_status(view, self.permit.repository(), &entry, now)?;
         Some(self.copies.load(self.permit, self.state, view, entry).await?.resolved(status, now))
     }
@@ -102,7 +107,7 @@ impl TagRequest<'_> {
         };
         match &answer {
             Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
-            Err(error) if error.denial().is_some() => self.record_missing(&mut request, true),
+            Err(error) if error.denial().is_some() && !error.is_loop() => self.record_missing(&mut request, true),
             _ => {}
         }
         answer
@@ -117,7 +122,7 @@ impl TagRequest<'_> {
         if let Some(digest) = head.digest
             && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await
         {
-            let is_same = cached.get().entry.is_some_and(|entry| entry.digest == digest);
+            let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
             request.record(self.verdict(digest, head.etag));
             let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
             return Ok(UpstreamAnswer::Here(self.keep(copy, status)));
@@ -127,7 +132,7 @@ impl TagRequest<'_> {
 
     pub(super) async fn get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
         let (view, _) = &self.state.upstreams[self.position];
-        let supersedes = self.state.upstreams.iter().any(|(_, cached)| cached.get().entry.is_some());
+        let supersedes = self.state.upstreams.iter().any(|(_, cached)| cached.is_recorded());
         let answer =
             request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), supersedes).await?;
         Ok(answer.map(|manifest| {
@@ -140,7 +145,12 @@ impl TagRequest<'_> {
 
     /// Uses a copy that the upstream has just confirmed, before the metadata has it.
     fn keep(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
-        self.state.upstreams[self.position].1.set_entry(copy.entry.clone());
+        let (_, cached) = &self.state.upstreams[self.position];
+        cached.set_entry(copy.entry.clone());
+        // The route is recorded with the answer.
+        if !self.permit.registry().is_narrowed {
+            cached.set_served(self.permit.registry_id());
+        }
         self.copies.metadata.failures.forget_tag(&self.key().entry);
         copy.resolved(status, self.copies.clock.now())
     }
@@ -156,7 +166,7 @@ impl TagRequest<'_> {
         TagVerdict::Names {
             digest,
             upstream_etag,
-            registry: (!higher.is_empty()).then_some(registry.id),
+            registry: (!self.permit.registry().is_narrowed).then_some(registry.id),
             not_here: higher.iter().map(|(view, _)| view.upstream.id).collect(),
             routing: registry.routing,
             age: Duration::ZERO,
@@ -167,7 +177,7 @@ impl TagRequest<'_> {
     /// Records that the upstream no longer serves a tag of which there is a copy.
     fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
         let ((view, cached), now) = (&self.state.upstreams[self.position], self.copies.clock.now());
-        let Some(mut entry) = cached.get().entry.filter(|entry| is_usable(view, entry, now)) else { return };
+        let Some(mut entry) = cached.entry().filter(|entry| is_usable(view, entry, now)) else { return };
         // With time zero, the copy is past any period in which it could be served.
         entry.gone_since = if forbidden { Some(Timestamp(0)) } else { entry.gone_since.or(Some(now)) };
         if !is_usable(view, &entry, now) {

@@ -72,13 +72,17 @@ async fn look_up(first: TagRequest<'_>, deadline: &Deadline) -> ResolveResult {
         if let Ok(UpstreamAnswer::Here(_)) = answer {
             // Later pulls ask the higher upstreams again in the background, also those that were skipped after a fault.
             for (view, cached) in &state.upstreams[..position] {
-                cached.set_absence(Absence { upstream: view.upstream.id, asked_at, times: 1 }, permit.revision());
+                cached.set_absence(
+                    permit.registry_id(),
+                    Absence { upstream: view.upstream.id, asked_at, times: 1 },
+                    permit.registry().registry.routing,
+                );
             }
         }
         with_own_copy(request, answer).await
     });
     match found.await {
-        Err(error) if is_outage(&error) => match copies.usable_copy(permit, state).await {
+        Err(error) if is_outage(&error) => match copies.fallback_copy(permit, state).await {
             Some(copy) => Ok(serve_stale(first, copy, Some(&error))),
             None => Err(error),
         },
@@ -96,17 +100,17 @@ async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) -> TagResult 
         Err(error) if is_outage(&error) => Err(error),
         answer => return answer,
     };
-    if cached.get().entry.is_some()
+    if cached.entry().is_some()
         && let Some(copy) = copies.usable_copy(permit, state).await
         && copy.view.upstream.id == view.upstream.id
     {
         return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
     }
     let has_delivered = async {
-        if cached.get().entry.is_none() {
+        if cached.entry().is_none() {
             copies.metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Local).await?;
         }
-        Ok(cached.get().entry.is_some())
+        Ok(cached.entry().is_some())
     };
     unless_delivered(&permit.registry().upstreams, position, failure?, has_delivered).await
 }

@@ -56,8 +56,8 @@ impl StatusResponse {
         match (self.status, &self.challenge) {
             // The token is new. If the upstream calls it invalid, the response is not about this repository.
             (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
-            (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(UpstreamMiss::Denied),
             _ if self.body.is_page => Err(self.fault()),
+            (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(UpstreamMiss::Denied),
             (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(UpstreamMiss::NotFound),
             (StatusCode::UNAUTHORIZED, Some(Challenge::Basic)) if signed_in => Ok(UpstreamMiss::Denied),
             (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&["DENIED"]) => Ok(UpstreamMiss::Forbidden),
@@ -105,7 +105,7 @@ impl StatusResponse {
     }
 
     fn has_code(&self, codes: &[&str]) -> bool {
-        self.body.codes.iter().any(|code| codes.contains(&code.as_str()))
+        self.body.is_of_api && self.body.codes.iter().any(|code| codes.contains(&code.as_str()))
     }
 
     /// The fault, or the explicit refusal with code and message limited to what is safe for clients and log lines.
@@ -161,6 +161,8 @@ struct ErrorBody {
     codes: Vec<String>,
     message: String,
     is_page: bool,
+    /// Whether it has the form of the distribution API. Proxies use the same codes.
+    is_of_api: bool,
 }
 
 impl ErrorBody {
@@ -169,7 +171,7 @@ impl ErrorBody {
             let text = String::from_utf8_lossy(body);
             let is_page = content_type.starts_with("text/html") || text.to_ascii_lowercase().contains("<html");
             let message = if content_type.starts_with("text/plain") { text.into_owned() } else { String::new() };
-            return Self { codes: Vec::new(), message, is_page };
+            return Self { codes: Vec::new(), message, is_page, is_of_api: false };
         };
         let errors = body["errors"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
         let text = |error: &Value| {
@@ -177,7 +179,12 @@ impl ErrorBody {
             fields.filter_map(|name| error[name].as_str()).find(|text| !text.trim().is_empty()).map(str::to_owned)
         };
         let codes = errors.iter().filter_map(|error| error["code"].as_str().map(str::to_owned)).collect();
-        Self { codes, message: errors.iter().find_map(text).unwrap_or_default(), is_page: false }
+        Self {
+            codes,
+            message: errors.iter().find_map(text).unwrap_or_default(),
+            is_page: false,
+            is_of_api: body["errors"].is_array(),
+        }
     }
 }
 

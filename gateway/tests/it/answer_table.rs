@@ -64,6 +64,8 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("any other 401 or 403", true, |to, _| tokens(to, Page(401), Page(401))),
     ("any other 401 or 403", true, |to, _| if to == Repository { AskForToken } else { Code(403, "DENIED") }),
     ("any other 401 or 403", false, |to, _| tokens(to, Pass, Text(403, r#"{"code":"Blocked"}"#))),
+    ("any other 401 or 403", false, |to, _| tokens(to, Pass, Text(403, r#"{"code":"FORBIDDEN"}"#))),
+    ("any other 404", false, |_, _| Text(404, r#"{"code":"NOT_FOUND"}"#)),
     ("any other 404", false, |to, _| open(to, Page(404))),
     ("any other 404", false, |_, _| Text(404, r#"{"code":"NoRoute"}"#)),
     ("200 with", false, |_, _| Page(200)),

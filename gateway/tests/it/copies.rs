@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Fault, TokenAuth};
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 use roadstead_proto::domain::command::{Command, CreateRegistry};
 use roadstead_proto::domain::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
 use roadstead_proto::meta::MetaStore as _;
@@ -196,4 +196,75 @@ async fn an_image_keeps_a_layer_that_another_upstream_delivered_first() {
         upstream.stop().await;
     }
     assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+}
+
+#[tokio::test]
+async fn a_lower_copy_replaces_no_answer_until_the_registry_has_served_it() {
+    let mut world = two_upstreams().await;
+    world.upstreams[1].push("a", "x", &image(1));
+    let named = format!("{}?ns={}", manifest("a", "x"), world.upstreams[1].url().trim_start_matches("http://"));
+    assert_eq!(world.get(&named).await.digest(), image(1).digest());
+    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+    assert_eq!(world.get(&manifest("a", "x")).await.status, 502, "the first upstream may have another image");
+
+    world.upstream().set_faults([]);
+    world.clock.advance(Duration::from_secs(5));
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(1).digest());
+    world.restart().await;
+    world.clock.advance(VALIDITY);
+    world.upstream().stop().await;
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn after_a_download_with_wrong_bytes_the_next_upstream_delivers_the_layer() {
+    let (world, image) = (two_upstreams().await, Image::builder(1).layers(&[3_000_000]).build());
+    for upstream in &world.upstreams {
+        upstream.push("a", "x", &image);
+    }
+    world.upstream().set_faults([Fault::new(Effect::Corrupt { at: 1 }).on(Kind::BlobGet)]);
+    let url = world.url(&blob("a", image.layers()[0].digest()));
+    let is_complete = async || match world.send(reqwest::Method::GET, &url, &[]).await {
+        Ok(response) => response.bytes().await.is_ok_and(|bytes| bytes.len() == 3_000_000),
+        Err(_) => false,
+    };
+    eventually("a retry of the client succeeds", is_complete).await;
+}
+
+#[tokio::test]
+async fn a_deleted_image_is_noticed_while_another_upstream_fails() {
+    let world = two_upstreams().await;
+    world.upstream().push("a", "x", &image(1));
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    world.upstream().push("a", "x", &image(2));
+    world.upstream().set_faults([Fault::status(404, "BLOB_UNKNOWN").on(Kind::BlobGet)]);
+    world.upstreams[1].stop().await;
+    world.clock.advance(Duration::from_secs(60));
+    assert_eq!(world.get(&blob("a", image(1).layers()[0].digest())).await.status, 502);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(2).digest());
+}
+
+#[tokio::test]
+async fn a_loop_does_not_end_the_copy() {
+    let world = World::start().await;
+    world.upstream().push("a", "x", &image(1));
+    for (fault, status) in [(None, 200), (Some(508), 508), (Some(503), 200)] {
+        world.upstream().set_faults(fault.map(|status| Fault::status(status, "UNKNOWN")));
+        assert_eq!(world.get(&manifest("a", "x")).await.status, status);
+        world.settle(image(1).digest()).await;
+        world.clock.advance(VALIDITY);
+    }
+}
+
+#[tokio::test]
+async fn a_new_tag_ends_a_missing_list_although_its_manifest_is_not_stored() {
+    let store = FaultyStore::in_memory();
+    let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    store.fail_everything();
+    assert_eq!(world.get("a/tags/list").await.status, 404);
+    world.upstream().push("a", "x", &image(1));
+    world.get(&manifest("a", "x")).await;
+    eventually("the tag is announced", async || world.get("a/tags/list").await.status == 200).await;
 }

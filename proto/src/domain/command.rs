@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::domain::cleanup::{Cadence, CleanupSettings, KeepDays};
 use crate::domain::configuration::ConfigurationQuota;
 use crate::domain::daily::DailyUse;
-use crate::domain::entry::{EntryRef, ObjectKey, Touch};
+use crate::domain::entry::{EntryRef, ObjectKey, Route, TagKey, Touch};
 use crate::domain::epoch::{FencingToken, Revision};
 use crate::domain::fleet::Registration;
 use crate::domain::identity::{ClaimRuleSettings, ProjectRules, ProviderSettings, WebUrl};
@@ -227,6 +227,8 @@ pub enum Command {
     },
     /// Removes the next entries that a purge, a change or a deletion of their upstream made void.
     DropVoid,
+    /// Records that a registry serves a tag that was fetched for another one. Does nothing unless the tag is recorded.
+    RecordRoute(TagKey, Route),
     /// Adds to the access counts.
     RecordUsage {
         /// The region of the gateway that reports them.

@@ -119,8 +119,8 @@ pub enum TagVerdict {
         digest: Digest,
         /// The upstream's own `ETag`.
         upstream_etag: Option<String>,
-        /// The virtual registry that the upstream lookup was for. The route is stored for it. `None` if no other upstream
-        /// came first.
+        /// The virtual registry that the upstream lookup was for. The route is stored for it. `None` if the client named the
+        /// upstream itself.
         registry: Option<RegistryId>,
         /// The upstreams with a higher priority that do not have the tag.
         not_here: Vec<UpstreamId>,

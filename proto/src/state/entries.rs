@@ -206,6 +206,13 @@ fn record_tag(
     Ok(())
 }
 
+pub(super) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Route) -> Result<Outcome, ApplyError> {
+    if context.rows.get(Table::Tags, &table::tag_key(route.upstream, &key.repository, &key.tag))?.is_some() {
+        store(context.rows, Table::Routes, &table::route_key(key), route)?;
+    }
+    Ok(Outcome::Done)
+}
+
 /// Records a further negative answer of an upstream for a tag.
 fn record_absence(context: &mut Context<'_>, upstream: &Upstream, tag_key: TagKey) -> Result<(), ApplyError> {
     let key = table::route_key(&tag_key);

@@ -216,6 +216,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             objects::retire_objects(context, region, objects, *damaged)
         }
         Command::ForgetRetired { region, objects } => objects::forget(context, region, objects),
+        Command::RecordRoute(key, route) => entries::record_route(context, key, route),
         Command::DropVoid => void_entries::drop_next(context),
         Command::RecordUsage { region, touches } => entries::record_usage(context, region.as_ref(), touches),
         Command::RecordDailyUsage(uses) => daily::record(context, uses),

@@ -14,7 +14,7 @@ use crate::domain::cleanup::CleanupSettings;
 use crate::domain::command::{Bootstrap, Command, CreateToken, EndCleanup, Proposal, PutToken, UpdateCleanupPolicy};
 use crate::domain::configuration::ConfigurationQuota;
 use crate::domain::daily::DailyUse;
-use crate::domain::entry::Touch;
+use crate::domain::entry::{Route, TagKey, Touch};
 use crate::domain::epoch::{Epoch, FencingToken};
 use crate::domain::fleet::Registration;
 use crate::domain::identity::{ClaimRuleSettings, ProviderSettings};
@@ -170,6 +170,10 @@ fn command_to(command: &Command) -> pb::proposal::Command {
             region: region.as_str().to_owned(),
             objects: objects.iter().map(object::retired_ref_to).collect(),
         }),
+        Command::RecordRoute(key, route) => {
+            let pb::TagQuery { registry, repository, tag } = key.to_message();
+            Pb::RecordRoute(pb::RecordRoute { registry, repository, tag, route: Some(route.to_message()) })
+        }
         Command::DropVoid => Pb::DropVoid(pb::DropVoid {}),
         Command::RecordUsage { region, touches } => Pb::RecordUsage(pb::RecordUsage {
             region: region.as_ref().map(|region| region.as_str().to_owned()).unwrap_or_default(),
@@ -304,6 +308,10 @@ fn command_from(command: pb::proposal::Command) -> Result<Command, DecodeError> 
             region: region(&m.region, "ForgetRetired")?,
             objects: m.objects.iter().map(object::retired_ref_from).collect::<Result<_, _>>()?,
         },
+        Pb::RecordRoute(pb::RecordRoute { registry, repository, tag, route }) => Command::RecordRoute(
+            TagKey::from_message(pb::TagQuery { registry, repository, tag })?,
+            Route::from_message(required(route, "RecordRoute", "route")?)?,
+        ),
         Pb::DropVoid(pb::DropVoid {}) => Command::DropVoid,
         Pb::RecordUsage(m) => Command::RecordUsage {
             region: if m.region.is_empty() { None } else { Some(region(&m.region, "RecordUsage")?) },

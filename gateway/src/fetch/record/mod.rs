@@ -197,7 +197,7 @@ impl Recorder {
     }
 
     /// Stores a manifest and records it, in the background. Without a lease, it becomes a pending record: the metadata
-    /// may be available again by now. A tag that `supersedes` another image is recorded even if its manifest is not stored.
+    /// may be available again by now. The tag is recorded even if its manifest is not stored, and soon if it `supersedes` another image.
     pub(super) fn store_manifest(
         self: &Arc<Self>,
         (view, generation): (Arc<UpstreamView>, CacheGeneration),
@@ -213,8 +213,9 @@ impl Recorder {
             let (_unrecorded, _held) = (unrecorded, recorder.objects.hold(content.object));
             let (object, body) = (content.object, whole(bytes.clone()));
             let upload = async { storing.is_some() && recorder.upload(&object, body).await }.shared();
-            if supersedes
-                && tokio::time::timeout(MOVED_TAG_WAIT, upload.clone()).await != Ok(true)
+            let wait = if supersedes { MOVED_TAG_WAIT } else { Duration::MAX };
+            if (supersedes || !is_full)
+                && tokio::time::timeout(wait, upload.clone()).await != Ok(true)
                 && let Some((verdict, _)) = tag.take()
             {
                 let entry = (content.entry.clone(), content.upstream_epoch);

@@ -118,6 +118,11 @@ fn copy_of_tag(case: &Case<'_>) -> Option<bool> {
     only_if(case.is_for_tag() && case.is_error() && !is_refusal(case))?;
     let holder = case.candidates.iter().find(|upstream| case.may_hold_name(upstream))?;
     let confirmed = case.deliveries(holder).next()?.1.at;
+    if case.above(holder).next().is_some() {
+        let served = case.served_before(case.answer.began - SPREAD).next()?;
+        let deleted = case.last_step(|step| case.deletes_entry(step.change)).end;
+        only_if(case.confirmation(served)?.upstream == holder.number && served.began > deleted)?;
+    }
     let serves_deleted = holder.serves_deleted && case.last_change(holder, stores_credentials).end < confirmed;
     let ends_copy = |said: &Meaning| is_denial(said) || (is_not_here(said) && !serves_deleted);
     let deleted = case.last_change(holder, |change| empties_cache(change) || case.deletes_entry(change)).end;
@@ -175,7 +180,7 @@ fn hit(case: &Case<'_>) -> Option<bool> {
     // A gateway counts from the start of the lookup, which other upstreams may have delayed.
     let was_delayed =
         case.settings.upstreams.iter().any(|upstream| case.failing_until(upstream, confirmed) > confirmed);
-    let was_deleted = |earlier: &Answer| earlier.question.parent.is_some() && matches!(earlier.status, 403 | 404);
+    let was_deleted = |earlier: &Answer| earlier.question.parent.is_some() && earlier.status >= 403;
     let validity =
         if case.history.answers.iter().any(was_deleted) { first.validity.min(MINUTE) } else { first.validity };
     Some(case.answer.ended > confirmed + validity - if was_delayed { LOOKUP } else { case.tolerance })

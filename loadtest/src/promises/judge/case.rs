@@ -154,6 +154,13 @@ impl<'a> Case<'a> {
             .filter(|(_, said)| said.upstream == upstream.number)
     }
 
+    /// The answers before a time with which this virtual registry delivered this name, latest first.
+    pub fn served_before(&self, time: Seconds) -> impl Iterator<Item = &'a Answer> {
+        let (answers, name) = (&self.history.answers, |of: &Question| (of.virtual_registry, of.repository, of.target));
+        let before = answers[..answers.partition_point(|earlier| earlier.ended < time)].iter().rev();
+        before.filter(move |earlier| name(&earlier.question) == name(self.question) && earlier.content.is_some())
+    }
+
     /// When the last matching step began, and when it had reached all gateways.
     pub fn last_step(&self, matches: impl Fn(&Step) -> bool) -> std::ops::Range<Seconds> {
         let step = self.steps.iter().rfind(|step| matches(step));

@@ -176,7 +176,8 @@ fn no_going_back(case: &Case<'_>) -> Option<bool> {
 
 fn order(case: &Case<'_>) -> Option<bool> {
     let (source, _) = tag_source(case)?;
-    only_if(!(is_stale(case.answer) && case.lookup_fails(source)))?;
+    let was_served = || case.served_before(case.answer.ended).next().is_some();
+    only_if(!(is_stale(case.answer) && case.lookup_fails(source) && was_served()))?;
     let virtual_registry = case.question.virtual_registry;
     let rerouted = case.last_step(|step| match step.change {
         Change::Move(_) => virtual_registry == 0,

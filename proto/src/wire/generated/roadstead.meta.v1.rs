@@ -845,7 +845,7 @@ pub struct Proposal {
     pub open_shared_upstreams: ::core::option::Option<bool>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50, 51"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -950,6 +950,8 @@ pub mod proposal {
         /// the upstream may belong to another group
         #[prost(message, tag = "50")]
         CreateSharedLink(super::CreateLink),
+        #[prost(message, tag = "51")]
+        RecordRoute(super::RecordRoute),
     }
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
@@ -1579,6 +1581,18 @@ pub struct ForgetRetired {
 /// Removes the next entries that a purge, a change or a deletion of their upstream made void.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropVoid {}
+/// Records that a registry serves a tag that was fetched for another one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordRoute {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub route: ::core::option::Option<Route>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadRequest {
     #[prost(enumeration = "Consistency", tag = "1")]
