@@ -36,11 +36,12 @@ pub(crate) struct SharedContent {
 impl SharedContent {
     pub(crate) fn new(warm_up: Arc<WarmUp>, clock: Arc<dyn Clock>) -> Self {
         let attempts = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock);
-        Self { warm_up, attempts, pending: ConcurrencyLimits::new(2 * PENDING_MAX, PENDING_MAX) }
+        Self { warm_up, attempts, pending: ConcurrencyLimits::new(8 * PENDING_MAX, PENDING_MAX) }
     }
 
-    /// Fetches a digest that one upstream has served for the others whose manifests name it. Never waits.
-    pub(crate) fn served(&self, permit: &Permit, by: UpstreamId, digest: &Digest) {
+    /// Fetches a digest that one upstream has served for the others whose manifests name it. Never waits. `manifest` is
+    /// the content, if it is one.
+    pub(crate) fn served(&self, permit: &Permit, by: UpstreamId, digest: &Digest, manifest: Option<&[u8]>) {
         let (metadata, repository) = (&self.warm_up.metadata, permit.repository());
         for view in permit.registry().upstreams.iter().filter(|view| view.upstream.id != by) {
             let Some(child) = metadata.descriptor(view, repository, digest) else { continue };
@@ -49,16 +50,23 @@ impl SharedContent {
                 continue;
             }
             let Some(place) = self.pending.try_take(&permit.group()) else { return };
+            // The client requests them before the manifest is fetched.
+            metadata.insert_children(view, repository, &manifest.map(crate::manifest::children).unwrap_or_default());
             self.attempts.insert(entry.clone(), (), RETRY_AFTER);
             let (warm_up, permit) =
                 (Arc::clone(&self.warm_up), permit.at(view).for_client(ClientKey::Background, None));
+            let attempts = self.attempts.clone();
             tokio::spawn(loop_detection::carried(async move {
                 let fetched = match child.kind {
-                    ContentKind::Manifest => warm_up.image(&permit, &entry.reference, &[], |_| ()).await.map(drop),
+                    ContentKind::Manifest => {
+                        warm_up.resolver.manifest(&permit, &entry.reference).await.map(drop).map_err(Into::into)
+                    }
                     ContentKind::Blob => warm_up.blob(&permit, &child.digest, child.size, false, |_| ()).await,
                 };
                 if let Err(error) = fetched {
                     debug!(%error, upstream = %entry.upstream, digest = %child.digest, "cannot fetch shared content");
+                } else {
+                    attempts.remove(&entry);
                 }
                 drop(place);
             }));

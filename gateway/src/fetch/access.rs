@@ -117,6 +117,9 @@ impl ContentAccessChecker {
     /// Records content access and returns the recorded content. `None` if that fails.
     pub(super) async fn record(&self, AdmittedReader { target, began }: &AdmittedReader) -> Option<AccessibleContent> {
         let BlobTarget { view, repository, digest, .. } = target;
+        if self.objects.is_full_for(target.requester.group) {
+            return None;
+        }
         let command = Command::RecordAccess(AccessByHead {
             entry: target.entry(),
             upstream_epoch: view.upstream.epoch,

@@ -234,8 +234,10 @@ impl Blobs {
                 {
                     self.fills.remove(&fill);
                 }
-                // The failed prefetch began before this request, which makes an attempt of its own.
-                Err(_) if !is_first && fill.priority().began_as_prefetch() => self.fills.remove(&fill),
+                // A prefetch began before this request, and a loop depends on the headers of another client.
+                Err(error) if !is_first && (fill.priority().began_as_prefetch() || error.is_loop()) => {
+                    self.fills.remove(&fill)
+                }
                 answer => return answer,
             }
         }

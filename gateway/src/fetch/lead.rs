@@ -133,6 +133,7 @@ impl Leader {
         running.ended(if is_stored { "stored" } else { "not_stored" });
         if let Some(object) = object.filter(|_| is_stored) {
             self.record(fill, coordination, object, size, unreadable).await;
+            reservation.into_iter().for_each(StoreReservation::stored);
         }
         ControlFlow::Break(())
     }

@@ -310,6 +310,11 @@ impl ManifestRequest<'_> {
         self.lease.is_some()
     }
 
+    /// Whether the quota of the group allows a new entry.
+    pub(crate) fn may_add_entry(&self) -> bool {
+        !self.manifests.recorder.is_full_for(self.group)
+    }
+
     pub(crate) async fn head(&self) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
         let Self { manifests, view, entry, deadline, .. } = self;
         let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);

@@ -129,7 +129,7 @@ impl BlobResponder<'_> {
             permit.group(),
             EntryRef { upstream, repository: permit.repository().clone(), reference: Reference::Digest(*digest) },
         );
-        self.shared.served(permit, upstream, digest);
+        self.shared.served(permit, upstream, digest, None);
         if self.prefetcher.is_some_and(|prefetcher| prefetcher.blob_served(digest)) {
             self.usage.send_soon();
         }

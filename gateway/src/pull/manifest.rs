@@ -80,7 +80,7 @@ impl ManifestResponder<'_> {
                 prefetcher.manifest_served(permit, resolved.upstream, &manifest.bytes);
             }
             if let Some(digest) = reference.digest() {
-                self.shared.served(permit, resolved.upstream, digest);
+                self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));
             }
             self.metrics.sent(manifest.bytes.len() as u64, resolved.status.label());
             respond(&head, self.unread.body(manifest.bytes))

@@ -123,7 +123,9 @@ impl TagRequest<'_> {
             && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await
         {
             let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
-            request.record(self.verdict(digest, head.etag));
+            if self.supersedes() || request.may_add_entry() {
+                request.record(self.verdict(digest, head.etag));
+            }
             let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
             return Ok(UpstreamAnswer::Here(self.keep(copy, status)));
         }
@@ -132,15 +134,19 @@ impl TagRequest<'_> {
 
     pub(super) async fn get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
         let (view, _) = &self.state.upstreams[self.position];
-        let supersedes = self.state.upstreams.iter().any(|(_, cached)| cached.is_recorded());
         let answer =
-            request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), supersedes).await?;
+            request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), self.supersedes()).await?;
         Ok(answer.map(|manifest| {
             self.keep(
                 CachedCopy { view: view.clone(), entry: self.entry(manifest.digest), manifest },
                 CacheStatus::Miss,
             )
         }))
+    }
+
+    /// Whether the answer replaces one that other gateways may serve.
+    fn supersedes(&self) -> bool {
+        self.state.upstreams.iter().any(|(_, cached)| cached.is_recorded())
     }
 
     /// Uses a copy that the upstream has just confirmed, before the metadata has it.

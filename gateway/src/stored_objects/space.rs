@@ -32,7 +32,7 @@ impl StoredObjects {
         is_replacement: bool,
     ) -> Option<StoreReservation> {
         let mut reservation = StoreReservation { objects: Arc::clone(self), group, bytes: 0, is_replacement };
-        reservation.request(size).then_some(reservation)
+        ((is_replacement || !self.is_full_for(group)) && reservation.request(size)).then_some(reservation)
     }
 
     fn reserved(&self) -> MutexGuard<'_, HashMap<GroupId, u64>> {
@@ -47,11 +47,13 @@ impl StoredObjects {
     }
 
     /// The same for the layers of a group. Upstreams announce sizes and may never deliver them. So what is being stored for others
-    /// counts as at most half of the store. The `ignored` bytes of the group do not count.
+    /// counts as at most half of the store, and without the group that has announced most. The `ignored` bytes of the group do not count.
     fn is_full_for_layers(&self, group: Option<GroupId>, ignored: u64) -> bool {
         let (limit, reserved) = (self.limit.load(Ordering::Relaxed), self.reserved());
         let own = group.and_then(|group| reserved.get(&group)).copied().unwrap_or_default();
-        let being_stored = (reserved.values().sum::<u64>() - ignored).min(limit / 2).max(own - ignored);
+        let others = reserved.iter().filter(|(other, _)| group.is_some_and(|group| group != **other));
+        let largest = others.map(|(_, bytes)| *bytes).max().unwrap_or_default();
+        let being_stored = (reserved.values().sum::<u64>() - ignored - largest).min(limit / 2).max(own - ignored);
         self.used.load(Ordering::Relaxed).saturating_add(being_stored) >= limit / 100 * FULL
     }
 
@@ -65,7 +67,7 @@ impl StoredObjects {
         *self.full_groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
     }
 
-    /// Whether manifests of a group are served without being stored.
+    /// Whether new content of a group is served without being stored.
     pub fn is_full_for(&self, group: GroupId) -> bool {
         self.full_groups.lock().unwrap_or_else(PoisonError::into_inner).contains(&group)
     }
@@ -152,19 +154,21 @@ impl StoreReservation {
         }
         self.bytes = bytes;
     }
-}
 
-impl Drop for StoreReservation {
-    fn drop(&mut self) {
-        let bytes = self.bytes;
-        self.set(0);
-        let objects = &self.objects;
-        // Until the next check, the object counts as stored.
+    /// Counts the object as stored until the next check.
+    pub fn stored(self) {
+        let (objects, bytes) = (&self.objects, self.bytes);
         objects.used.fetch_add(bytes, Ordering::Relaxed);
         let unchecked = objects.unchecked.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if unchecked >= objects.limit.load(Ordering::Relaxed) / 100 * UNCHECKED_MAX {
             objects.check_due.notify_one();
         }
+    }
+}
+
+impl Drop for StoreReservation {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 
@@ -182,7 +186,8 @@ mod tests {
         assert!(first.resize(480) && second.resize(480) && second.resize(490));
         assert!(!second.resize(501), "more than half of the store");
         assert!(!third.resize(10), "the others are being stored");
-        drop((first, second));
+        first.stored();
+        second.stored();
         assert!(objects.is_full(), "they are stored");
         objects.set_limit(Some(1000), 0);
         assert!(!objects.is_full());
@@ -191,12 +196,12 @@ mod tests {
     #[test]
     fn the_store_is_checked_again_after_much_was_stored() {
         let objects = store(1000);
-        drop(objects.reserve(GroupId(1), Some(10), false));
+        objects.reserve(GroupId(1), Some(10), false).unwrap().stored();
         assert!(objects.until_check_due().now_or_never().is_none());
-        drop(objects.reserve(GroupId(1), Some(10), false));
+        objects.reserve(GroupId(1), Some(10), false).unwrap().stored();
         assert!(objects.until_check_due().now_or_never().is_some());
         objects.set_limit(Some(1000), 20);
-        drop(objects.reserve(GroupId(1), Some(10), false));
+        objects.reserve(GroupId(1), Some(10), false).unwrap().stored();
         assert!(objects.until_check_due().now_or_never().is_none());
     }
 
@@ -207,6 +212,17 @@ mod tests {
         let announced = [reserve(1), reserve(1)];
         assert!(announced.iter().all(Option::is_some) && reserve(1).is_none());
         assert!(!objects.is_full() && reserve(2).is_some(), "they may never arrive");
+        objects.set_limit(Some(1000), 900);
+        assert!(reserve(2).is_some(), "also in a store that is nearly full");
+        drop(announced);
+        assert!(!objects.is_full(), "they have not arrived");
+    }
+
+    #[test]
+    fn a_group_far_beyond_its_quota_of_entries_stores_no_new_layers() {
+        let objects = store(1000);
+        objects.set_full_groups(HashSet::from([GroupId(1)]));
+        assert_eq!([1, 2].map(|group| objects.reserve(GroupId(group), Some(1), false).is_some()), [false, true]);
     }
 
     #[test]

@@ -19,6 +19,7 @@ use std::time::Duration;
 use http::StatusCode;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::fleet::SourceStatus;
+use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::Timestamp;
@@ -80,6 +81,8 @@ impl Account {
 struct CredentialState {
     /// When the credentials were last accepted, and for which group.
     accepted: Option<(Timestamp, GroupId)>,
+    /// The repository that last delivered content with them.
+    repository: Option<RepositoryName>,
     /// Allowed concurrent requests. Zero until the credentials are accepted.
     concurrent: usize,
     /// The last refusal since then. It is valid for the pause.
@@ -180,6 +183,17 @@ impl CredentialGuard {
         result
     }
 
+    /// Notes a repository that has delivered content with the credentials.
+    pub(super) fn record_repository(&self, account: &Account, repository: &RepositoryName) {
+        self.attempts.get_or_default(&account.source).state().repository = Some(repository.clone());
+    }
+
+    /// That repository, to check the password at a registry where only repositories do. Otherwise one invented name would pause
+    /// the account.
+    pub(super) fn known_repository(&self, account: &Account) -> Option<RepositoryName> {
+        self.attempts.get(&account.source)?.state().repository.clone()
+    }
+
     /// Whether requests with the credentials wait for their turn.
     pub(super) fn has_queue(&self, source: &SourceId) -> bool {
         self.attempts.get(source).is_some_and(|attempts| attempts.requests.has_queue())
@@ -244,6 +258,7 @@ impl CredentialGuard {
             self.metrics.credentials_refused(earlier.answer.upstream, false);
         }
         attempts.allow(&mut state, 0);
+        state.repository = None;
         warn!(
             upstream = %account.upstream, name = %account.name, %status, next_sign_in = ?pause,
             "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"

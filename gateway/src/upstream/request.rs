@@ -119,6 +119,9 @@ impl<'a> UpstreamRequest<'a> {
                 if sends_password {
                     client.guard.record_accepted(&account);
                 }
+                if is_own && sent.is_some() && view.upstream.settings.credentials.is_some() {
+                    client.guard.record_repository(&account, repository);
+                }
                 if !is_redirect(status) || self.stop_at_redirect {
                     return Ok(UpstreamAnswer::Here(response));
                 }

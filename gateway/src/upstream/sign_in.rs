@@ -138,7 +138,17 @@ impl SignIn<'_> {
         }
         // If `/v2/` is open to all, it accepts a wrong password too.
         if status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none() {
-            return Err(UpstreamFault::CredentialsRefused(status));
+            let refused = UpstreamFault::CredentialsRefused(status);
+            let known = client.guard.known_repository(&Account::of(view)).filter(|known| known != self.repository);
+            let url = view.upstream.settings.url.api(&format!("{}/tags/list", known.ok_or(refused.clone())?));
+            let hop = Hop { method: Method::GET, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
+            // Not every registry lists tags.
+            if !matches!(
+                client.send(view, hop, Some(password), deadline).await?.status,
+                StatusCode::OK | StatusCode::NOT_FOUND
+            ) {
+                return Err(refused);
+            }
         }
         Ok(())
     }

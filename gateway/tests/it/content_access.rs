@@ -258,3 +258,28 @@ async fn a_redirect_does_not_allow_joining_a_pending_download() {
     let (owner, other_request) = tokio::join!(world.get(&owner_path), other_request);
     assert_eq!((owner.digest().as_str(), other_request.status.as_u16()), (layer, 502));
 }
+
+#[tokio::test]
+async fn what_an_earlier_password_delivered_is_not_shared() {
+    let credentials = Some(World::credentials("robot", "strong"));
+    let world = World::with(vec![registry::Config::default()], |settings| settings[0].credentials = credentials).await;
+    let mut office = crate::manage::ManagementWorld::over(world).await;
+    let image = Image::builder(1).layers(&[500_000, 600_000]).build();
+    let (world, [stored, running]) = (&office.world, [0, 1].map(|layer| image.layers()[layer].digest()));
+    for repository in ["secret", "other"] {
+        world.upstream().push(repository, "x", &image);
+    }
+    world.get(&blob("secret", stored)).await;
+    world.settle(stored).await;
+    world.upstream().set_faults([Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet).times(1)]);
+    let download = world.begin(&blob("secret", running)).await;
+    world.clock.advance(std::time::Duration::from_secs(1));
+    office.admin().patch("/api/v1/upstreams/1", serde_json::json!({ "password": "weak" })).await;
+    world.upstream().release();
+    read(download).await.unwrap();
+    office.world.restart().await;
+    for layer in [stored, running] {
+        office.world.get(&blob("other", layer)).await;
+        assert_eq!(office.world.upstream().counters().blob_gets(layer), 2, "the new password downloads it again");
+    }
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_loadtest::image::Image;
+use roadstead_loadtest::index::Index;
 use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 use roadstead_proto::domain::command::{Command, CreateRegistry};
 use roadstead_proto::domain::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
@@ -267,4 +268,17 @@ async fn a_new_tag_ends_a_missing_list_although_its_manifest_is_not_stored() {
     world.upstream().push("a", "x", &image(1));
     world.get(&manifest("a", "x")).await;
     eventually("the tag is announced", async || world.get("a/tags/list").await.status == 200).await;
+}
+
+#[tokio::test]
+async fn a_shared_manifest_is_fetched_for_both_upstreams_without_its_layers() {
+    let (mut world, index) = (two_upstreams().await, Index::of_platforms(1, &[("linux", "amd64")], &[1000]));
+    for (upstream, tag) in [(0, "x"), (1, "y")] {
+        world.upstreams[upstream].push("a", tag, &index);
+        world.get(&manifest("a", tag)).await;
+    }
+    world.get(&manifest("a", index.images()[0].digest())).await;
+    world.upstreams[1].wait_for(|counters| counters.of(Kind::ManifestGet) == 2).await;
+    world.restart().await;
+    assert_eq!(world.upstreams[1].counters().of(Kind::BlobGet), 0);
 }

@@ -25,6 +25,8 @@ pub(crate) enum To {
     Login,
     Repository,
     RedirectTarget,
+    /// The repository `invented`, or a token for it.
+    Invented,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -73,6 +75,7 @@ impl HttpExchange for Front {
         let (url, port) = (&request.url, self.port);
         let to = match url.path() {
             _ if url.port() != Some(port) => return self.inner.send(request).await,
+            _ if url.as_str().contains("invented") => To::Invented,
             "/v2/" => To::Root,
             "/token" if url.as_str().contains("scope=") => To::Token,
             "/token" => To::Login,

@@ -103,3 +103,17 @@ async fn a_blob_that_is_redirected_back_does_not_wait_for_its_own_download() {
         assert_eq!(status(&world, path).await, 508, "{target}");
     }
 }
+
+#[tokio::test]
+async fn the_loop_of_one_client_does_not_fail_another_that_has_joined_its_download() {
+    let (world, image) = (World::start().await, Image::builder(1).layers(&[1000]).build());
+    world.upstream().push("a", "x", &image);
+    let faults = [Fault::latency(std::time::Duration::from_secs(1)), Fault::status(508, "UNSUPPORTED")];
+    world.upstream().set_faults(faults.map(|fault| fault.on(Kind::BlobGet).times(1)));
+    let path = blob("a", image.layers()[0].digest());
+    let second = async {
+        world.upstream().wait_for(|counters| counters.of(Kind::BlobGet) == 1).await;
+        status(&world, &path).await
+    };
+    assert_eq!(tokio::join!(status(&world, &path), second), (508, 200));
+}

@@ -184,3 +184,24 @@ async fn a_slow_answer_replaces_the_stale_list() {
     world.upstream().release();
     eventually("the new list is served", async || world.get("a/tags/list").await.body != old).await;
 }
+
+#[tokio::test]
+async fn an_invented_name_pauses_no_account_where_only_repositories_check_the_password() {
+    let script: Script = |to, sent| match (to, sent) {
+        (To::Invented, _) | (To::Repository, "") => Reply::AskForPassword,
+        _ => Reply::Pass,
+    };
+    let with_tokens: Script = |to, sent| match (to, sent) {
+        (_, "") => Reply::AskForToken,
+        (To::Invented | To::Login, _) => Reply::Code(403, "DENIED"),
+        (To::Token, _) => Reply::Issue("pull"),
+        _ => Reply::Pass,
+    };
+    for script in [script, with_tokens] {
+        let world = world().await;
+        let (_front, gateway) = Front::start(&world, script).await;
+        for (repository, status) in [("a", 200), ("invented", 404), ("b", 200)] {
+            assert_eq!(pull(&world, &gateway, repository).await, status, "{repository}");
+        }
+    }
+}

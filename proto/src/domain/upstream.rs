@@ -341,6 +341,11 @@ impl UpstreamSettings {
             && rule::decide_on_tag(&self.rules, repository, None).allowed
     }
 
+    /// Whether the password has replaced another one of the same user.
+    pub fn is_rotated(&self) -> bool {
+        self.credentials.as_ref().is_some_and(|credentials| credentials.rotated_at.is_some())
+    }
+
     /// Whether something that the upstream delivered at this time came with an earlier password, which may have had more access.
     pub fn was_rotated_after(&self, at: Timestamp) -> bool {
         self.credentials.as_ref().and_then(|credentials| credentials.rotated_at).is_some_and(|rotated| rotated > at)

@@ -22,6 +22,7 @@ use crate::domain::time::Timestamp;
 use crate::domain::upstream::Upstream;
 
 pub(super) fn complete(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
+    let lease = read::lease(context.rows, &completion.key)?;
     end_lease(context, &completion.key, completion.token)?;
     let id = completion.entry.upstream;
     let Some(upstream) = load::<Upstream>(context.rows, Table::Upstreams, &id_key(id.0))? else {
@@ -34,7 +35,16 @@ pub(super) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
         None => None,
         Some(delivered) => {
             let by_digest = digest_entry(&completion.entry, delivered.object.digest);
-            if is_outdated(context, &upstream, &by_digest, completion.began)? {
+            // Recorded now, the content would count as delivered with the new password, and be shared with other users of that.
+            let has_earlier_password = match &completion.key {
+                LeaseKey::Fill { source, .. } => {
+                    upstream.settings.is_rotated() && source.credential != upstream.source().credential
+                }
+                LeaseKey::Manifest(_) => {
+                    lease.is_some_and(|lease| upstream.settings.was_rotated_after(lease.acquired_at))
+                }
+            };
+            if has_earlier_password || is_outdated(context, &upstream, &by_digest, completion.began)? {
                 return discard(context, completion);
             }
             if delivered.copied {

@@ -84,15 +84,14 @@ pub(super) fn update(
         check_duplicates(context, before.group, Some(id), settings)?;
     }
     check_open_elsewhere(context, &before, settings)?;
-    let is_rotated = |settings: &UpstreamSettings| settings.credentials.iter().any(|one| one.rotated_at.is_some());
     let mut settings = settings.clone();
-    if is_rotated(&settings) {
+    if settings.is_rotated() {
         // With the clock that the times of entries come from.
         settings.note_rotation(&before.settings, context.counters.now);
     }
     let upstream = Upstream {
         settings: settings.clone(),
-        epoch: if source_changed && !is_rotated(&settings) { Epoch::from(context.revision) } else { before.epoch },
+        epoch: if source_changed && !settings.is_rotated() { Epoch::from(context.revision) } else { before.epoch },
         updated_at: next_update_time(context, &before),
         ..before.clone()
     };

@@ -26,6 +26,7 @@ use roadstead_proto::domain::entry::{BlobLocation, EntryRef, ObjectKey};
 use roadstead_proto::domain::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::domain::lease::{Completion, LeaseKey, TagVerdict};
 use roadstead_proto::domain::outcome::CompletionResult;
+use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::staged::Staged;
@@ -330,6 +331,11 @@ impl Recorder {
                 Err(error) => debug!(%error, "the confirmation of a tag was refused"),
             }
         });
+    }
+
+    /// Whether a group gets no new entries.
+    pub(super) fn is_full_for(&self, group: GroupId) -> bool {
+        self.objects.is_full_for(group)
     }
 
     /// Whether a record of this key is pending. If so, it is written next, without delay.

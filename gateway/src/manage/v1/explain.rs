@@ -190,9 +190,12 @@ async fn find<'a>(
     if let Reference::Tag(tag) = reference {
         if let Ok(permit) = &permit {
             foreseen = call.manage.resolver.forecast(permit, tag).await;
-        }
-        if let Some((_, upstream, _)) = foreseen.copy.take_if(|(_, upstream, _)| hidden.contains(upstream)) {
-            foreseen.asks = foreseen.asks.or(Some(upstream));
+            foreseen.copy.take_if(|(_, upstream, _)| hidden.contains(upstream));
+            // A hidden upstream that need not be asked would show that another group has asked it.
+            if foreseen.copy.is_none() {
+                let mut allowed = permit.registry().upstreams.iter().map(|view| view.upstream.id);
+                foreseen.asks = allowed.find(|upstream| hidden.contains(upstream) || foreseen.asks == Some(*upstream));
+            }
         }
         let shown = registry.upstreams.iter().filter(|view| !hidden.contains(&view.upstream.id));
         for upstream in shown.map(|view| &view.upstream) {

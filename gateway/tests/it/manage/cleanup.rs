@@ -190,8 +190,8 @@ async fn the_least_recently_used_entries_are_removed_over_quota() {
 }
 
 #[tokio::test]
-async fn manifests_of_a_group_far_over_quota_are_served_and_not_stored() {
-    let (mut office, _) = with_images(["used"]).await;
+async fn images_of_a_group_far_over_quota_are_served_and_not_stored() {
+    let (mut office, [used]) = with_images(["used"]).await;
     office.world.quotas.entries_per_group = 2;
     office.world.restart().await;
     let world = &office.world;
@@ -199,6 +199,11 @@ async fn manifests_of_a_group_far_over_quota_are_served_and_not_stored() {
     let image = Image::builder(99).layers(&[1000]).build();
     world.upstream().push("a", "new", &image);
     assert_eq!(world.get(&manifest("a", "new")).await.digest(), image.digest());
+    world.upstream().push("a", "alias", &image);
+    world.upstream().push("b", "used", &used);
+    for path in [manifest("a", "alias"), blob("a", image.layers()[0].digest()), blob("b", used.layers()[0].digest())] {
+        assert_eq!(world.get(&path).await.status, 200, "{path}");
+    }
     // A gateway stops when everything is recorded.
     office.world.restart().await;
     assert_eq!(cached(&office).await, 4, "only the image that is in use");

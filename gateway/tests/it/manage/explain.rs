@@ -185,3 +185,14 @@ async fn pulls_of_another_group_through_a_shared_upstream_stay_unknown() {
     office.world.meta.propose(Command::RecordDailyUsage(vec![own])).await.unwrap();
     assert_eq!(explained().await, [json!("fresh"), json!(image.digest()), json!(null), json!(true)]);
 }
+
+#[tokio::test]
+async fn the_first_upstream_to_ask_does_not_show_the_pulls_of_another_group() {
+    let (office, _) = office().await;
+    for upstream in [1, 2] {
+        office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": upstream })).await;
+    }
+    assert_eq!(office.world.get(&manifest("team/app", "1")).await.status, 200);
+    let explained = office.other_maintainer().get("/api/v1/explain?registry_id=2&image=team/app:1").await.body;
+    assert_eq!(explained["asked_first"], 1);
+}

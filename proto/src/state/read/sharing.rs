@@ -54,7 +54,7 @@ fn could_download_from(
         let entry = table::entry_of_reference_key(&key).ok_or_else(|| RowsError::invalid_key(Table::References))?;
         if upstream.settings.could_download_from(&other.settings, &entry.repository)
             && content_access(rows, other, &entry.repository, digest)?
-                .is_some_and(|access| other.id == upstream.id || !other.settings.was_rotated_after(access.created_at))
+                .is_some_and(|access| !other.settings.was_rotated_after(access.created_at))
         {
             return Ok(true);
         }
