@@ -183,6 +183,7 @@ impl Plan {
         // Some changes matter only to a certain client, which begins after the first of them.
         for (at, _, change) in changes.iter().rev() {
             let (number, habit) = match change {
+                Change::Registry(RegistryChange::Disturb(Some(Disturbance::RateLimit(_)))) => (1, Habit::ListTags),
                 Change::Registry(RegistryChange::Sign(_)) => (2, Habit::ListReferrers),
                 Change::Registry(RegistryChange::CollectGarbage) => (3, Habit::Pull),
                 _ => continue,

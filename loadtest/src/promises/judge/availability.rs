@@ -8,7 +8,6 @@ use super::case::{
 };
 use super::{AnswerPromise, Promise, only_if};
 use crate::promises::history::{Answer, Fault, Meaning, Target};
-use crate::promises::plan::Change;
 use crate::promises::settings::Upstream;
 
 pub(super) const PROMISES: &[AnswerPromise] = &[
@@ -82,11 +81,10 @@ fn not_found(case: &Case<'_>) -> Option<bool> {
 }
 
 fn fault(case: &Case<'_>) -> Option<bool> {
-    let Answer { status, retry_after, began, .. } = *case.answer;
+    let Answer { status, retry_after, .. } = *case.answer;
     only_if(!matches!(status, 200..=399 | 401 | 403 | 404) || retry_after.is_some())?;
     let fails = case.candidates.iter().any(|upstream| case.fails(upstream));
-    let restarted = case.last_step(|step| step.change == Change::Restart(case.question.gateway)).end;
-    only_if(began > restarted || !matches!(status, 0 | 503))?;
+
     if status == 0 {
         // The headers of a blob may be sent before its upstream fails.
         return Some(fails && matches!(case.question.target, Target::Blob(_)));

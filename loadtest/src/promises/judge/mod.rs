@@ -15,7 +15,8 @@ mod traffic;
 use std::time::Duration;
 
 use self::case::Case;
-use super::history::History;
+use super::history::{Answer, History};
+use super::plan::Change;
 
 struct Promise<F> {
     name: &'static str,
@@ -31,8 +32,8 @@ type AnswerPromise = Promise<fn(&Case<'_>) -> Option<bool>>;
 /// a gateway may take, and a change until it has reached all gateways.
 pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
     let tolerance = tolerance.as_secs_f64();
-    let cases: Vec<Vec<Case<'_>>> =
-        history.answers.iter().map(|answer| Case::all(history, answer, tolerance)).collect();
+    let answers = history.answers.iter().filter(|answer| !is_lost_in_restart(history, answer));
+    let cases: Vec<Vec<Case<'_>>> = answers.map(|answer| Case::all(history, answer, tolerance)).collect();
     let mut violations = Vec::new();
     for Promise { name, quote, check } in safety::PROMISES.iter().chain(availability::PROMISES) {
         let broken = cases.iter().find(|cases| cases.iter().all(|case| check(case) == Some(false)));
@@ -43,6 +44,12 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
         violations.extend(broken.map(|statement| format!("{name}: {statement}\n  \"{quote}\"")));
     }
     violations
+}
+
+/// Whether the request came while its gateway was not ready. A load balancer would have sent it to the other one.
+fn is_lost_in_restart(history: &History, answer: &Answer) -> bool {
+    let mut restarts = history.steps.iter().filter(|step| step.change == Change::Restart(answer.question.gateway));
+    matches!(answer.status, 0 | 503) && restarts.any(|step| step.began <= answer.ended && answer.began <= step.ended)
 }
 
 /// Ends a check if its promise does not apply.
