@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::entry::{Absence, Freshness, TagEntry};
-use roadstead_proto::domain::image::{RepositoryName, Tag};
+use roadstead_proto::domain::image::{Reference, RepositoryName, Tag};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::OnNotFound;
 
 use super::result::Resolved;
 use crate::cache_status::CacheStatus;
 use crate::fetch::in_order::may_be_skipped;
-use crate::fetch::manifests::{Manifest, Manifests};
+use crate::fetch::manifests::{Manifest, Manifests, entry_of};
 use crate::meta::snapshot::UpstreamView;
-use crate::metadata_cache::{CachedTag, MetadataCache, TagAnswers};
+use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
 use crate::policy::Permit;
 use crate::upstream::UpstreamClient;
 
@@ -115,9 +115,19 @@ impl CachedCopies {
     pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         let copy = self.usable_copy(permit, state).await?;
         let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).was_served);
-        let mut higher =
-            permit.registry().upstreams.iter().take_while(|view| view.upstream.id != copy.view.upstream.id);
-        (was_served || higher.all(|view| may_be_skipped(view))).then_some(copy)
+        let may_be_passed = |(view, cached): &(Arc<UpstreamView>, CachedTag)| {
+            may_be_skipped(view)
+                || cached.get(permit.registry_id()).absence.is_some()
+                || self.has_just_missed(permit, view, &state.tag)
+        };
+        let mut higher = state.upstreams.iter().take_while(|(view, _)| view.upstream.id != copy.view.upstream.id);
+        (was_served || higher.all(may_be_passed)).then_some(copy)
+    }
+
+    /// Whether the "not here" of an upstream is still remembered.
+    pub(super) fn has_just_missed(&self, permit: &Permit, view: &UpstreamView, tag: &Tag) -> bool {
+        let key = RequestKey::of_tag(entry_of(view, permit.repository(), Reference::Tag(tag.clone())));
+        matches!(self.metadata.failures.get(view, &key), Some(Ok(_)))
     }
 
     /// The copy that may be served now while its upstream fails: that of the first upstream that has delivered the tag.
@@ -171,7 +181,8 @@ impl CachedCopies {
             let entry = answers.entry?;
             let status = self.fresh_status(view, permit.repository(), &entry, now)?;
             // Pulls through another registry keep the entry fresh, but do not ask the higher upstreams of this one.
-            let were_asked = oldest < validity || validity.is_zero() || status == CacheStatus::Stretched;
+            let were_asked =
+                oldest < validity || validity.is_zero() || oldest < self.client.validity(view, entry.checked_at, now);
             return were_asked.then_some(FreshEntry {
                 view,
                 entry,

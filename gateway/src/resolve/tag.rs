@@ -21,8 +21,7 @@ use super::result::{LookupKey, ResolveResult, Resolved};
 use super::upstream_lookup::UpstreamLookups;
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::FetchError;
-use crate::fetch::manifests::{Manifest, entry_of};
-use crate::metadata_cache::RequestKey;
+use crate::fetch::manifests::Manifest;
 use crate::metrics::Metrics;
 use crate::policy::Permit;
 use crate::remembered::Remembered;
@@ -169,10 +168,8 @@ impl TagResolver {
         }
         let mut delivered = None;
         for (view, cached) in &state.upstreams {
-            let (answers, key) =
-                (cached.get(permit.registry_id()), entry_of(view, repository, Reference::Tag(tag.clone())));
-            let recent = copies.metadata.failures.get(view, &RequestKey::of_tag(key));
-            if absence(permit, view, &answers).is_some() || matches!(recent, Some(Ok(_))) {
+            let answers = cached.get(permit.registry_id());
+            if absence(permit, view, &answers).is_some() || copies.has_just_missed(permit, view, tag) {
                 forecast.not_here.push(view.upstream.id);
             }
             delivered = delivered.or(answers.entry.map(|entry| (view, entry)));
