@@ -60,6 +60,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Upstream {{ $labels.upstream }} accepts {{ $value }} more requests"
+      - alert: RoadsteadClockWrong
+        expr: roadstead_wrong_clocks > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} sees a clock that differs from the others"
+          description: Its log names the machine. Cleanups may wait until the clock is right.
       - alert: RoadsteadStorageFull
         expr: sum without (state) (roadstead_store_bytes) > 0.95 * roadstead_store_limit_bytes
         for: 15m

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::cleanup::CleanupPolicy;
 use roadstead_proto::domain::command::{Command, EndCleanup};
 use roadstead_proto::domain::configuration::Configuration;
@@ -24,6 +24,7 @@ use tracing::{debug, info, warn};
 
 use crate::audit::log::AuditLog;
 use crate::audit::record::{ChangeRecord, ObjectLine, PrincipalLine};
+use crate::clock_check::ClockCheck;
 use crate::metrics::Metrics;
 use crate::stored_objects::StoredObjects;
 use crate::usage::UsageLog;
@@ -51,7 +52,7 @@ pub struct Cleaner {
     pub usage: Arc<UsageLog>,
     /// Receives the notifications of the policies.
     pub audit: Arc<AuditLog>,
-    pub clock: Arc<dyn Clock>,
+    pub clock_check: Arc<ClockCheck>,
     pub metrics: Metrics,
     pub objects: Arc<StoredObjects>,
     /// The quota of cache entries per group.
@@ -87,14 +88,21 @@ impl Cleaner {
     /// If the metadata is unavailable.
     pub async fn run_due(&self) -> Result<(), MetaError> {
         let configuration = self.meta.configuration(Consistency::Local).await?;
-        for policy in configuration.cleanup_policies.iter().filter(|policy| policy.may_begin(self.clock.now())) {
-            self.clean(policy.group, Some(policy), None).await;
+        for policy in &configuration.cleanup_policies {
+            if !policy.may_begin(self.clock_check.clock.now()) {
+                continue;
+            }
+            if self.clock_check.confirmed().await.is_some_and(|confirmed| policy.may_begin(confirmed)) {
+                self.clean(policy.group, Some(policy), None).await;
+            } else {
+                info!(group = %policy.group, "a cleanup waits until an upstream or the bucket confirms that it is due");
+            }
         }
         let entries = self.entries(&configuration).await?;
         let far_over_quota = |(_, entries): &(&GroupId, &u64)| **entries / FULL_QUOTAS >= self.entries_per_group.max(1);
         self.objects.set_full_groups(entries.iter().filter(far_over_quota).map(|(group, _)| *group).collect());
         for (group, entries) in entries {
-            if entries > self.entries_per_group {
+            if entries > self.entries_per_group && self.clock_check.confirmed().await.is_some() {
                 self.reduce(group, entries, &configuration).await?;
             }
         }
@@ -196,7 +204,8 @@ impl Cleaner {
         while !progress.is_complete {
             // Recent downloads through this gateway must be known before the metadata picks unused entries.
             self.usage.send(&*self.meta).await;
-            let step = Command::DropUnused { group, run: progress.run };
+            let confirmed = self.clock_check.clock.confirmed().unwrap_or_default();
+            let step = Command::DropUnused { group, run: progress.run, confirmed: Some(confirmed) };
             let before = std::mem::replace(progress, progress_of(&self.propose(step).await?)?);
             if progress.deleted_entries > before.deleted_entries && !progress.is_complete {
                 tokio::time::sleep(CLEANUP_PAUSE).await;
@@ -212,7 +221,7 @@ impl Cleaner {
             return;
         }
         let record = ChangeRecord {
-            at: self.clock.now(),
+            at: self.clock_check.clock.now(),
             request: HeaderValue::from_static("-"),
             principal: PrincipalLine::system(),
             group: Some(policy.group),

@@ -8,13 +8,14 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::fleet::{Fleet, Report};
 use roadstead_proto::domain::lease::GatewayId;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use roadstead_proto::rpc::Identity;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::GatewayClock;
 use crate::metrics::Metrics;
 use crate::upstream::UpstreamClient;
 
@@ -30,7 +31,7 @@ pub struct FleetReporter {
     pub client: Arc<UpstreamClient>,
     /// The current load.
     pub metrics: Metrics,
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<GatewayClock>,
     /// Cancelled when the gateway begins to drain.
     pub draining: CancellationToken,
     /// The stored objects that this gateway reads.
@@ -47,8 +48,8 @@ impl std::fmt::Debug for FleetReporter {
 
 impl FleetReporter {
     /// Returns the current report and its time.
-    pub(crate) fn report(&self) -> (Report, Timestamp) {
-        let at = self.clock.now();
+    pub(crate) fn report(&self) -> (Report, Monotonic) {
+        let at = self.clock.monotonic();
         let load = self.metrics.load();
         let (released, read_objects) = self.objects.released();
         let report = Report {
@@ -59,12 +60,14 @@ impl FleetReporter {
             released,
             read_objects,
             certificate_expires_at: self.identity.as_ref().map(Identity::expires_at),
+            time: Some(self.clock.own_time()),
         };
         (report, at)
     }
 
     /// Applies the response to the report of `reported_at`.
-    pub(crate) fn apply_response(&self, fleet: &Fleet, reported_at: Timestamp) {
+    pub(crate) fn apply_response(&self, fleet: &Fleet, reported_at: Monotonic) {
+        self.clock.follow_cluster(fleet.time, reported_at);
         self.client.apply_source_statuses(&fleet.circuits, reported_at);
         self.metrics.fleet(Some(fleet.gateways.len()));
     }

@@ -11,7 +11,7 @@ use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::rpc::Identity;
 use roadstead_storage::blob::BlobStore;
 use tokio::sync::Mutex;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use crate::clock_check::ClockCheck;
 use crate::lease::Session;
 use crate::server::{IncomingRequest, RequestHandler};
 use crate::telemetry::Telemetry;
@@ -43,7 +44,7 @@ pub struct Health {
     telemetry: Telemetry,
     /// The certificates of this gateway for the cluster.
     identity: Option<Identity>,
-    clock: Arc<dyn Clock>,
+    clock_check: Arc<ClockCheck>,
 }
 
 impl Health {
@@ -52,7 +53,7 @@ impl Health {
         session: Arc<Session>,
         telemetry: Telemetry,
         identity: Option<Identity>,
-        clock: Arc<dyn Clock>,
+        clock_check: Arc<ClockCheck>,
     ) -> Self {
         Self {
             draining: CancellationToken::new(),
@@ -61,14 +62,14 @@ impl Health {
             session,
             telemetry,
             identity,
-            clock,
+            clock_check,
         }
     }
 
     /// Whether the nodes are lost to this gateway, and not only unavailable: its certificate has expired.
     fn is_expelled(&self) -> bool {
         self.session.is_unavailable()
-            && self.identity.as_ref().is_some_and(|identity| identity.expires_at() <= self.clock.now())
+            && self.identity.as_ref().is_some_and(|identity| identity.expires_at() <= self.clock_check.clock.now())
     }
 
     /// Makes `/readyz` fail, so that load balancers choose another gateway.
@@ -108,6 +109,9 @@ impl Health {
         let mut problems = Vec::from_iter(self.store_problem().await);
         if self.session.is_unavailable() {
             problems.push("the metadata takes no writes: pulls continue, and are recorded later");
+        }
+        if !self.clock_check.wrong_clocks().is_empty() {
+            problems.push("a clock differs from those of other machines (the log says which): set it");
         }
         problems
     }

@@ -38,6 +38,8 @@
 //! | `usage` | download counts and last use of cache entries and tokens: when they are sent to the metadata |
 //! | `lease` | the gateway's session and leases: acquired, kept alive, retried, lost, released |
 //! | `log_limit` | how often a message is logged whose cause can occur with every request |
+//! | `clock` | which time a gateway uses, and how far other machines confirm it |
+//! | `clock_check` | reports wrong clocks; when recorded times that lie in the future are repaired |
 //! | `fleet` | what gateways report to each other: load, rate limits; who asks a paused upstream first |
 //! | `startup_tasks` | what one gateway does once for a new cluster: the first signing key, the index of cache entries |
 //! | [`meta`] | calls to the metadata nodes, and the configuration in memory |
@@ -101,6 +103,8 @@ mod cache;
 mod cache_status;
 mod cleanup;
 mod client_address;
+mod clock;
+mod clock_check;
 mod concurrency;
 pub mod config;
 mod content_headers;

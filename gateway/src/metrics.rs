@@ -72,6 +72,7 @@ pub struct Metrics {
     region_bytes: Counter<u64>,
     fleet_gateways: Gauge<u64>,
     fleet_present: Gauge<u64>,
+    wrong_clocks: Gauge<u64>,
     load: Load,
     manifest_hits: HitMetrics,
     blob_hits: HitMetrics,
@@ -276,6 +277,10 @@ impl Metrics {
             fleet_present: gauge(
                 "roadstead_fleet_present",
                 "Whether the metadata answered the last keep-alive: 1 yes, 0 no",
+            ),
+            wrong_clocks: gauge(
+                "roadstead_wrong_clocks",
+                "Clocks that differ from those of the other nodes and gateways, or from those of the upstreams and the bucket",
             ),
             load: Load::default(),
             requests_not_sent: counter(
@@ -501,6 +506,11 @@ impl Metrics {
             self.fleet_gateways.record(gateways as u64, &[]);
         }
         self.fleet_present.record(gateways.is_some().into(), &[]);
+    }
+
+    /// Sets the number of clocks that differ from the others.
+    pub fn wrong_clocks(&self, clocks: usize) {
+        self.wrong_clocks.record(clocks as u64, &[]);
     }
 
     /// Counts a tag that was served past its validity.

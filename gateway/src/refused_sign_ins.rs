@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::HeaderValue;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use tracing::warn;
 
 use crate::audit::log::AuditLog;
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Clone, Copy)]
 struct RefusalCount {
-    recorded_at: Option<Timestamp>,
+    recorded_at: Option<Monotonic>,
     /// Since `recorded_at`.
     refused: u64,
 }
@@ -50,7 +50,7 @@ impl RefusedSignIns {
 
     /// Records a refused sign-in. Returns when the response may be sent.
     pub async fn add(&self, client: IpAddr, request: &HeaderValue) {
-        let (now, count) = (self.clock.now(), self.by_client.get_or_default(&client.into()));
+        let (now, count) = (self.clock.monotonic(), self.by_client.get_or_default(&client.into()));
         let (summed_up, refused) = {
             let mut count = count.lock().unwrap_or_else(PoisonError::into_inner);
             count.refused += 1;
@@ -63,7 +63,7 @@ impl RefusedSignIns {
         };
         if let Some(times) = summed_up {
             warn!(%client, times, ?request, "sign-ins with wrong credentials were refused");
-            self.audit.change(record(client, times, request, now)).await;
+            self.audit.change(record(client, times, request, self.clock.now())).await;
         }
         if refused > UNDELAYED_MAX {
             tokio::time::sleep(PAUSE).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 
 use crate::cache::Cache;
 
@@ -13,21 +13,21 @@ use crate::cache::Cache;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timed<V> {
     pub answer: V,
-    pub at: Timestamp,
+    pub at: Monotonic,
     pub validity: Duration,
 }
 
 impl<V> Timed<V> {
-    pub fn until(&self) -> Timestamp {
+    pub fn until(&self) -> Monotonic {
         self.at.after(self.validity)
     }
 
-    pub fn is_valid(&self, now: Timestamp) -> bool {
+    pub fn is_valid(&self, now: Monotonic) -> bool {
         now < self.until()
     }
 
     /// Ends the answer if the contrary was observed after it.
-    pub fn disprove(&mut self, observed_at: Timestamp) {
+    pub fn disprove(&mut self, observed_at: Monotonic) {
         if self.at < observed_at {
             self.validity = Duration::ZERO;
         }
@@ -73,12 +73,12 @@ where
 
     /// Remembers an answer that has just arrived.
     pub(crate) fn insert(&self, key: K, answer: V, validity: Duration) {
-        self.answers.insert(key, Timed { answer, at: self.clock.now(), validity });
+        self.answers.insert(key, Timed { answer, at: self.clock.monotonic(), validity });
     }
 
     /// The answer, until its time is over.
     pub(crate) fn get(&self, key: &K) -> Option<V> {
-        self.last(key).filter(|timed| timed.is_valid(self.clock.now())).map(|timed| timed.answer)
+        self.last(key).filter(|timed| timed.is_valid(self.clock.monotonic())).map(|timed| timed.answer)
     }
 
     /// The last answer, even if its time is over.
@@ -108,6 +108,7 @@ where
 #[cfg(test)]
 mod tests {
     use roadstead_proto::clock::ManualClock;
+    use roadstead_proto::domain::time::Timestamp;
 
     use super::*;
 

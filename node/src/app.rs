@@ -19,6 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::blocking::blocking;
+use crate::clock::ClusterClock;
 use crate::config::{Components, Config, Formation};
 use crate::directory::Directory;
 use crate::error::{StartError, Stopped};
@@ -81,8 +82,8 @@ impl Node {
     pub fn start(config: Config, components: Components) -> BoxFuture<'static, Result<Self, StartError>> {
         let dialer = components.dialer.clone();
         let node_id = config.node_id;
-        Box::pin(Self::start_with(config, components, move |name| {
-            let peers = Peers::new(node_id, name, dialer);
+        Box::pin(Self::start_with(config, components, move |name, clock| {
+            let peers = Peers::new(node_id, name, dialer, clock);
             let watching_peers = peers.clone();
             (peers, Box::new(move |membership| watching_peers.watch_membership(membership)))
         }))
@@ -93,7 +94,7 @@ impl Node {
     pub(crate) async fn start_with<N>(
         config: Config,
         components: Components,
-        connect: impl FnOnce(Arc<GroupName>) -> (N, Box<dyn FnOnce(MembershipWatch) + Send>),
+        connect: impl FnOnce(Arc<GroupName>, Arc<ClusterClock>) -> (N, Box<dyn FnOnce(MembershipWatch) + Send>),
     ) -> Result<Self, StartError>
     where
         N: RaftNetworkFactory<Types>,
@@ -120,7 +121,8 @@ impl Node {
         let writer = Writer::start(Arc::clone(&log));
         let store = LogStore::new(Arc::clone(&log), writer.clone(), Arc::clone(&state));
         let name = Arc::new(GroupName::new(config.data_dir.clone(), &marker));
-        let (network, watch_membership) = connect(Arc::clone(&name));
+        let clock = Arc::new(ClusterClock::new(config.node_id, components.clock));
+        let (network, watch_membership) = connect(Arc::clone(&name), Arc::clone(&clock));
         let group = Group::new(config.node_id, raft_config, network, store, machine).await.map_err(raft_error)?;
         watch_membership(group.server_metrics());
         let meta = Arc::new(LocalMeta {
@@ -130,7 +132,7 @@ impl Node {
             disk: Arc::clone(&disk),
             publisher,
             sessions: Sessions::default(),
-            clock: components.clock,
+            clock,
             quorum_timeout: config.timing.quorum_timeout,
         });
         let leadership =

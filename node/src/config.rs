@@ -126,7 +126,7 @@ impl Compaction {
 /// The components a member is built with.
 #[derive(Clone)]
 pub struct Components {
-    /// Stamps proposals and determines which sessions have expired.
+    /// The clocks of this machine.
     pub clock: Arc<dyn Clock>,
     /// Opens the database files.
     pub medium: Arc<dyn Medium>,

@@ -104,6 +104,6 @@ impl crate::LocalMeta {
     pub(crate) async fn fleet(&self) -> Option<roadstead_proto::domain::fleet::Fleet> {
         let term = self.leader_term()?;
         let open = self.sessions().await.ok()?;
-        Some(self.sessions.fleet(term, open, self.clock.now()))
+        self.fleet_of(term, open).await.ok()
     }
 }

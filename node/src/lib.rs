@@ -18,6 +18,7 @@
 //! | `watch` | 1 | sends applied changes to gateways; how many are kept for those that reconnect |
 //! | `store` | 1 | files and tables on disk, fsync, a full disk, the lock of the data directory |
 //! | `blocking` | 1 | runs file operations outside the async threads |
+//! | `clock` | 0 | which time the leader uses if clocks differ, and which of them are reported as wrong |
 //! | `stop_reason` | 0 | why a member must stop although raft still runs |
 //! | `config` | 0 | defaults: heartbeat, election timeout, time limits, interval of checkpoints, when the log is compacted |
 //! | `error` | 0 | why a member does not start, with the error texts ("in use by another process") |
@@ -58,6 +59,7 @@
 
 mod app;
 mod blocking;
+mod clock;
 mod config;
 mod directory;
 mod error;

@@ -12,7 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::vote::RaftLeaderId;
 use openraft::{LinearizerOption, ReadPolicy};
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::command::{Command, Proposal};
 use roadstead_proto::domain::epoch::{FencingToken, Revision};
 use roadstead_proto::domain::fleet::{Fleet, Registration, Report};
@@ -26,6 +26,7 @@ use roadstead_proto::state::rows::RowsError;
 use roadstead_proto::state::{query, read};
 use tokio::time::timeout;
 
+use crate::clock::ClusterClock;
 use crate::raft::compaction::Compactor;
 use crate::raft::{ApplyAnswer, Group, Types, Write};
 use crate::sessions::Sessions;
@@ -47,7 +48,7 @@ pub struct LocalMeta {
     pub(crate) disk: Arc<Disk>,
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) sessions: Sessions,
-    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<ClusterClock>,
     /// How long a call waits for a quorum.
     pub(crate) quorum_timeout: Duration,
 }
@@ -64,6 +65,14 @@ impl LocalMeta {
     /// The open sessions, as this member knows them.
     pub(crate) async fn sessions(&self) -> Result<Vec<(SessionId, Session)>, MetaError> {
         read::sessions(self.view(Consistency::Local).await?.rows()).map_err(read_error)
+    }
+
+    /// The fleet with the `open` sessions, while this member leads in `term`.
+    pub(crate) async fn fleet_of(&self, term: u64, open: Vec<(SessionId, Session)>) -> Result<Fleet, MetaError> {
+        let (view, (time, wrong_clocks)) = (self.view(Consistency::Local).await?, self.clock.compare());
+        let now = time.unwrap_or_else(|| self.clock.own_time());
+        let has_future_times = read::has_future_times(view.rows(), now).map_err(read_error)?;
+        Ok(Fleet { time, wrong_clocks, has_future_times, ..self.sessions.fleet(term, open, self.clock.monotonic()) })
     }
 
     /// Runs a query, and also returns the revision of the state that it saw.
@@ -179,9 +188,8 @@ impl LocalMeta {
             self.sessions.clear();
             return Ok(Vec::new());
         };
-        let open = self.sessions().await?;
-        let open: Vec<_> = open.into_iter().map(|(id, session)| (id, session.opened_at)).collect();
-        let expired = self.sessions.expired(term, self.clock.now(), &open);
+        let open: Vec<_> = self.sessions().await?.into_iter().map(|(id, _)| id).collect();
+        let expired = self.sessions.expired(term, self.clock.monotonic(), &open);
         if !expired.is_empty() {
             tracing::info!(sessions = ?expired, "ending expired sessions");
             self.propose(Command::EndSessions(expired.clone())).await?;
@@ -265,10 +273,12 @@ impl Leases for LocalMeta {
         self.confirm_leadership(by_lease()).await?;
         let term = self.leader_term().ok_or(MetaError::NotLeader { leader: None })?;
         let open = self.sessions().await?;
-        if open.iter().all(|(id, _)| *id != session) {
-            return Err(Refusal::NoSession.into());
+        let (_, own) = open.iter().find(|(id, _)| *id == session).ok_or(Refusal::NoSession)?;
+        if let Some(time) = report.time {
+            self.clock.record(format!("gateway {}", own.gateway), time);
         }
-        Ok(self.sessions.record_keep_alive(term, session, report, open, self.clock.now()))
+        self.sessions.record_keep_alive(term, session, report, self.clock.monotonic());
+        self.fleet_of(term, open).await
     }
 
     async fn close_session(&self, session: SessionId) -> Result<(), MetaError> {

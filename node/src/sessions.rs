@@ -3,7 +3,7 @@
 //! Keep-alives are not replicated, because one per second and gateway is not worth a log entry. So a leader knows only
 //! the keep-alives that it received itself, and must not end sessions whose keep-alives it may have missed: the session
 //! timeout counts from the beginning of its term, and starts again after the leader itself was paused (a suspended
-//! machine, a stopped process, a clock set forward).
+//! machine, a stopped process).
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use roadstead_proto::domain::fleet::{Fleet, MergedSources, Report};
 use roadstead_proto::domain::lease::{SESSION_TTL, SessionId};
 use roadstead_proto::domain::row::Session;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 
 /// The keep-alives of this member's term as leader. Empty while another member leads.
 #[derive(Debug, Default)]
@@ -21,37 +21,26 @@ pub(crate) struct Sessions(Mutex<Option<LeaderTerm>>);
 struct LeaderTerm {
     term: u64,
     /// The session timeout counts from this time at the earliest.
-    counting_since: Timestamp,
+    counting_since: Monotonic,
     /// When expired sessions were last ended.
-    checked_at: Timestamp,
+    checked_at: Monotonic,
     heartbeats: HashMap<SessionId, Heartbeat>,
 }
 
-/// The last keep-alive of a session.
+/// The last keep-alive of a session. Without a report, the time at which this leader first saw the session.
 #[derive(Debug)]
 struct Heartbeat {
-    at: Timestamp,
-    report: Report,
+    at: Monotonic,
+    report: Option<Report>,
 }
 
 impl LeaderTerm {
-    fn new(term: u64, now: Timestamp) -> Self {
+    fn new(term: u64, now: Monotonic) -> Self {
         Self { term, counting_since: now, checked_at: now, heartbeats: HashMap::new() }
     }
 
-    fn fleet(&self, open: Vec<(SessionId, Session)>, now: Timestamp) -> Fleet {
-        let mut merged = MergedSources::default();
-        for heartbeat in self.heartbeats.values() {
-            let ago = now.since(heartbeat.at);
-            heartbeat.report.circuits.iter().for_each(|standing| merged.add(standing, ago));
-        }
-        let member = |(id, session): (SessionId, Session)| {
-            let heartbeat = self.heartbeats.get(&id);
-            let report = heartbeat.map(|heartbeat| Report { circuits: Vec::new(), ..heartbeat.report.clone() });
-            let ago = now.since(heartbeat.map_or(session.opened_at, |heartbeat| heartbeat.at));
-            session.member(id, report, ago)
-        };
-        Fleet { gateways: open.into_iter().map(member).collect(), circuits: merged.into_circuits() }
+    fn heartbeat(&mut self, session: SessionId, now: Monotonic) -> &mut Heartbeat {
+        self.heartbeats.entry(session).or_insert(Heartbeat { at: now, report: None })
     }
 }
 
@@ -65,47 +54,46 @@ impl Sessions {
         *self.lock() = None;
     }
 
-    /// Records a keep-alive of `session` at `now`, received while this member leads in `term`. Returns the reports of
-    /// all `open` sessions.
-    pub(crate) fn record_keep_alive(
-        &self,
-        term: u64,
-        session: SessionId,
-        report: &Report,
-        open: Vec<(SessionId, Session)>,
-        now: Timestamp,
-    ) -> Fleet {
-        let mut leader_term = self.lock();
-        let leader_term = current(&mut leader_term, term, now);
-        leader_term.heartbeats.insert(session, Heartbeat { at: now, report: report.clone() });
-        leader_term.fleet(open, now)
+    /// Records a keep-alive of `session` at `now`, received while this member leads in `term`.
+    pub(crate) fn record_keep_alive(&self, term: u64, session: SessionId, report: &Report, now: Monotonic) {
+        let heartbeat = Heartbeat { at: now, report: Some(report.clone()) };
+        current(&mut self.lock(), term, now).heartbeats.insert(session, heartbeat);
     }
 
     /// The reports of the `open` sessions, while this member leads in `term`.
-    pub(crate) fn fleet(&self, term: u64, open: Vec<(SessionId, Session)>, now: Timestamp) -> Fleet {
-        current(&mut self.lock(), term, now).fleet(open, now)
+    pub(crate) fn fleet(&self, term: u64, open: Vec<(SessionId, Session)>, now: Monotonic) -> Fleet {
+        let mut leader_term = self.lock();
+        let leader_term = current(&mut leader_term, term, now);
+        let mut merged = MergedSources::default();
+        for Heartbeat { at, report } in leader_term.heartbeats.values() {
+            report.iter().flat_map(|report| &report.circuits).for_each(|status| merged.add(status, now.since(*at)));
+        }
+        let member = |(id, session): (SessionId, Session)| {
+            let Heartbeat { at, report } = leader_term.heartbeat(id, now);
+            let report = report.as_ref().map(|report| Report { circuits: Vec::new(), ..report.clone() });
+            session.member(id, report, now.since(*at))
+        };
+        Fleet { gateways: open.into_iter().map(member).collect(), circuits: merged.into_circuits(), ..Fleet::default() }
     }
 
-    /// The `open` sessions (with their opening times) that have sent no keep-alive for [`SESSION_TTL`].
-    pub(crate) fn expired(&self, term: u64, now: Timestamp, open: &[(SessionId, Timestamp)]) -> Vec<SessionId> {
+    /// The `open` sessions that have sent no keep-alive for [`SESSION_TTL`].
+    pub(crate) fn expired(&self, term: u64, now: Monotonic, open: &[SessionId]) -> Vec<SessionId> {
         let mut leader_term = self.lock();
         let leader_term = current(&mut leader_term, term, now);
         if now.since(leader_term.checked_at) >= SESSION_TTL {
             leader_term.counting_since = now;
         }
         leader_term.checked_at = now;
-        leader_term.heartbeats.retain(|session, _| open.iter().any(|(id, _)| id == session));
-        let alive_at = |id: &SessionId, opened_at: Timestamp| {
-            let heartbeat_at = leader_term.heartbeats.get(id).map(|heartbeat| heartbeat.at).unwrap_or_default();
-            heartbeat_at.max(opened_at).max(leader_term.counting_since)
-        };
-        let is_expired = |id: &SessionId, opened_at| now.since(alive_at(id, opened_at)) >= SESSION_TTL;
-        open.iter().filter(|(id, opened_at)| is_expired(id, *opened_at)).map(|(id, _)| *id).collect()
+        leader_term.heartbeats.retain(|session, _| open.contains(session));
+        let counting_since = leader_term.counting_since;
+        let is_expired =
+            |id: &SessionId| now.since(leader_term.heartbeat(*id, now).at.max(counting_since)) >= SESSION_TTL;
+        open.iter().copied().filter(is_expired).collect()
     }
 }
 
 /// The state for `term`. If it is for another term, it starts anew at `now`.
-fn current(leader_term: &mut Option<LeaderTerm>, term: u64, now: Timestamp) -> &mut LeaderTerm {
+fn current(leader_term: &mut Option<LeaderTerm>, term: u64, now: Monotonic) -> &mut LeaderTerm {
     if leader_term.as_ref().is_none_or(|current| current.term != term) {
         *leader_term = None;
     }
@@ -118,10 +106,10 @@ mod tests {
 
     const A: SessionId = SessionId(1);
     const B: SessionId = SessionId(2);
-    const OPEN: [(SessionId, Timestamp); 2] = [(A, Timestamp(0)), (B, Timestamp(0))];
+    const OPEN: [SessionId; 2] = [A, B];
 
-    fn at(seconds: u64) -> Timestamp {
-        Timestamp(1_000_000 + seconds * 1000)
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic(1_000_000 + seconds * 1000)
     }
 
     #[test]
@@ -129,7 +117,7 @@ mod tests {
         let sessions = Sessions::default();
         for second in 0..3 {
             assert_eq!(sessions.expired(1, at(second), &OPEN), []);
-            sessions.record_keep_alive(1, A, &Report::default(), Vec::new(), at(second));
+            sessions.record_keep_alive(1, A, &Report::default(), at(second));
         }
         assert_eq!(sessions.expired(1, at(3), &OPEN), [B]);
     }
@@ -157,7 +145,7 @@ mod tests {
     #[test]
     fn a_leader_that_was_suspended_starts_over() {
         let sessions = Sessions::default();
-        sessions.record_keep_alive(1, A, &Report::default(), Vec::new(), at(0));
+        sessions.record_keep_alive(1, A, &Report::default(), at(0));
         assert_eq!(sessions.expired(1, at(0), &OPEN), []);
         assert_eq!(sessions.expired(1, at(3600), &OPEN), []);
         assert_eq!(sessions.expired(1, at(3602), &OPEN), []);
@@ -170,15 +158,9 @@ mod tests {
         for second in 0..9 {
             sessions.expired(1, at(second), &[]);
         }
-        assert_eq!(sessions.expired(1, at(10), &[(A, at(8))]), []);
-        assert_eq!(sessions.expired(1, at(11), &[(A, at(8))]), [A]);
-    }
-
-    #[test]
-    fn a_clock_that_is_set_back_expires_no_session() {
-        let sessions = Sessions::default();
-        sessions.record_keep_alive(1, A, &Report::default(), Vec::new(), at(100));
-        assert_eq!(sessions.expired(1, at(100), &OPEN), []);
-        assert_eq!(sessions.expired(1, at(10), &OPEN), []);
+        for second in 9..12 {
+            assert_eq!(sessions.expired(1, at(second), &[A]), []);
+        }
+        assert_eq!(sessions.expired(1, at(12), &[A]), [A]);
     }
 }

@@ -1,13 +1,17 @@
 //! Time as a value: code that needs the current time is given a [`Clock`].
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
-use crate::domain::time::Timestamp;
+use crate::domain::time::{Monotonic, Timestamp};
 
-/// A source of the current time. Nodes use it for the time of commands, gateways to judge freshness.
+/// A source of the current time.
 pub trait Clock: Send + Sync + 'static {
-    /// The current wall-clock time.
+    /// The current wall-clock time. Only for times that are stored or sent, and for comparisons with them.
     fn now(&self) -> Timestamp;
+
+    /// The current time on a clock that never jumps.
+    fn monotonic(&self) -> Monotonic;
 }
 
 /// The system clock.
@@ -16,8 +20,12 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
+        Timestamp(0).after(std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default())
+    }
+
+    fn monotonic(&self) -> Monotonic {
+        static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+        Monotonic::START.after(STARTED.elapsed())
     }
 }
 
@@ -25,29 +33,75 @@ impl<C: Clock + ?Sized> Clock for Arc<C> {
     fn now(&self) -> Timestamp {
         (**self).now()
     }
-}
 
-/// A clock that tests advance manually.
-#[cfg(any(test, feature = "test-util"))]
-#[derive(Debug)]
-pub struct ManualClock(std::sync::atomic::AtomicU64);
-
-#[cfg(any(test, feature = "test-util"))]
-impl ManualClock {
-    /// A clock that starts at `start`.
-    pub fn at(start: Timestamp) -> Self {
-        Self(std::sync::atomic::AtomicU64::new(start.0))
-    }
-
-    /// Moves the clock forward.
-    pub fn advance(&self, by: std::time::Duration) {
-        self.0.fetch_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX), std::sync::atomic::Ordering::SeqCst);
+    fn monotonic(&self) -> Monotonic {
+        (**self).monotonic()
     }
 }
 
+/// What the clock of another machine showed. It is continued with the monotonic clock, so that a jump of the local clock does not change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClockReading {
+    pub shown: Timestamp,
+    /// When it arrived.
+    pub at: Monotonic,
+}
+
+impl ClockReading {
+    /// What that clock shows at `now`.
+    pub fn continued(&self, now: Monotonic) -> Timestamp {
+        self.shown.after(now.since(self.at))
+    }
+}
+
 #[cfg(any(test, feature = "test-util"))]
-impl Clock for ManualClock {
-    fn now(&self) -> Timestamp {
-        Timestamp(self.0.load(std::sync::atomic::Ordering::SeqCst))
+pub use manual::ManualClock;
+
+#[cfg(any(test, feature = "test-util"))]
+mod manual {
+    use std::sync::atomic::Ordering::SeqCst;
+    use std::sync::atomic::{AtomicI64, AtomicU64};
+    use std::time::Duration;
+
+    use super::{Clock, Monotonic, Timestamp};
+
+    /// A clock that tests advance manually, and can set wrong.
+    #[derive(Debug)]
+    pub struct ManualClock {
+        start: Timestamp,
+        elapsed_ms: AtomicU64,
+        ahead_ms: AtomicI64,
+    }
+
+    impl ManualClock {
+        /// A clock that starts at `start`.
+        pub fn at(start: Timestamp) -> Self {
+            Self { start, elapsed_ms: AtomicU64::new(0), ahead_ms: AtomicI64::new(0) }
+        }
+
+        /// Lets time pass.
+        pub fn advance(&self, by: Duration) {
+            self.elapsed_ms.fetch_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX), SeqCst);
+        }
+
+        /// Makes the wall clock jump to `shown`. No time passes.
+        pub fn set(&self, shown: Timestamp) {
+            self.ahead_ms.store(shown.0.wrapping_sub(self.right_time().0).cast_signed(), SeqCst);
+        }
+
+        /// The time without any jump, as other machines have it.
+        pub fn right_time(&self) -> Timestamp {
+            Timestamp(self.start.0.saturating_add(self.elapsed_ms.load(SeqCst)))
+        }
+    }
+
+    impl Clock for ManualClock {
+        fn now(&self) -> Timestamp {
+            Timestamp(self.right_time().0.saturating_add_signed(self.ahead_ms.load(SeqCst)))
+        }
+
+        fn monotonic(&self) -> Monotonic {
+            Monotonic(Monotonic::START.0.saturating_add(self.elapsed_ms.load(SeqCst)))
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | [`domain`] | which values are valid, with defaults and limits: names, URLs, rules, tokens, leases; pure | `error` |
 //! | [`error`] | the closed set of error codes, and which errors may be retried | nothing |
-//! | [`clock`] | the current time, and a clock that tests advance | `domain` |
+//! | [`clock`] | the wall clock and the monotonic clock; a clock that tests advance | `domain` |
 //! | [`offload`] | runs blocking work (files, fsync, hashing) outside the async threads | nothing |
 //! | [`wire`] | converts every stored or sent value to and from protobuf | `domain` |
 //! | [`state`] | what each command changes in the metadata, when it is refused; the stored tables; pure | `domain`, `wire` |

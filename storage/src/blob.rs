@@ -98,6 +98,11 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
         Ok(owner.to_owned())
     }
 
+    /// The current time by the clock of the bucket. `None` for a directory, which has the clock of this machine.
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        Ok(None)
+    }
+
     /// Returns a URL by which any client can read this object directly from the store until `ttl` has passed, or `None`
     /// if the store has no such URLs. Does not check that the object exists. The bytes are not verified on the way, so
     /// redirect only clients that check the digest themselves.

@@ -129,6 +129,10 @@ impl BlobStore for MeteredStore {
         self.inner.claim(owner).await
     }
 
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.inner.time().await
+    }
+
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         self.measure(Operation::Presign, self.inner.presign(key, ttl)).await
     }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Timestamp, WrongClock};
 use roadstead_proto::wire::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 use roadstead_proto::wire::pb::meta::v1::FleetMember;
 use serde_json::{Value, json};
@@ -38,7 +38,15 @@ pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
             text.push_str(&aligned(&GATEWAYS, fleet.gateways.iter().map(|gateway| gateway_line(gateway, now))))
         }
     }
+    for clock in wrong_clocks(status) {
+        let _ = writeln!(text, "\nWarning: {}. Check its time synchronisation (NTP).", shown(&clock.to_string()));
+    }
     text
+}
+
+fn wrong_clocks(status: &StatusResponse) -> impl Iterator<Item = WrongClock> {
+    let clocks = status.fleet.iter().flat_map(|fleet| &fleet.wrong_clocks);
+    clocks.map(|clock| WrongClock { owner: clock.owner.clone(), ahead_ms: clock.ahead_ms })
 }
 
 /// The highest log index of any node.
@@ -165,12 +173,14 @@ pub(super) fn json(status: &StatusResponse) -> String {
         });
         gateways.collect::<Vec<Value>>()
     });
+    let wrong_clocks = wrong_clocks(status).map(|clock| json!({ "owner": clock.owner, "ahead_ms": clock.ahead_ms }));
     let cluster = json!({
         "cluster": text(&status.cluster),
         "leader": (status.leader != 0).then_some(status.leader),
         "term": status.term,
         "nodes": nodes.collect::<Vec<Value>>(),
         "gateways": gateways,
+        "wrong_clocks": wrong_clocks.collect::<Vec<Value>>(),
     });
     format!("{cluster:#}\n")
 }

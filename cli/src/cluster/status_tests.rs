@@ -55,7 +55,7 @@ fn cluster() -> StatusResponse {
         leader: 1,
         term: 4,
         nodes: vec![leader(), learner, unreachable],
-        fleet: Some(Fleet { gateways: vec![gateway, without_report], circuits: Vec::new() }),
+        fleet: Some(Fleet { gateways: vec![gateway, without_report], ..Fleet::default() }),
     }
 }
 

@@ -198,11 +198,12 @@ impl Gateway {
         spawn(Box::pin(Arc::clone(&self.services.recorder).run(stop.clone())));
         let (meta, snapshots) = (Arc::clone(&self.services.meta), Arc::clone(&self.services.snapshots));
         spawn(Box::pin(startup_tasks::run(meta, snapshots, Arc::clone(&self.services.keyring), stop.clone())));
+        spawn(Box::pin(Arc::clone(&self.services.clock_check).run(stop.clone())));
         let cleaner = Cleaner {
             meta: Arc::clone(&self.services.meta),
             usage: Arc::clone(&self.services.puller.usage),
             audit: Arc::clone(&self.services.puller.audit),
-            clock: Arc::clone(&self.services.clock),
+            clock_check: Arc::clone(&self.services.clock_check),
             metrics: self.services.puller.metrics.clone(),
             objects: Arc::clone(&self.services.objects),
             entries_per_group: self.config.quotas.entries_per_group,

@@ -21,6 +21,8 @@ use crate::audit::segment::SegmentFormat;
 use crate::auth::Authenticator;
 use crate::auth::challenge::PublicUrl;
 use crate::auth::jobs::Jobs;
+use crate::clock::GatewayClock;
+use crate::clock_check::ClockCheck;
 use crate::concurrency::ConcurrencyLimits;
 use crate::config::Config;
 use crate::fetch::FetchContext;
@@ -51,6 +53,7 @@ use crate::telemetry::Telemetry;
 use crate::token_endpoint::TokenEndpoint;
 use crate::unread_answers::UnreadAnswers;
 use crate::upstream::credential_guard::RefusedCredentials;
+use crate::upstream::dated_exchange::DatedExchange;
 use crate::upstream::named_exchange::NamedExchange;
 use crate::upstream::{HttpExchange, UpstreamClient};
 use crate::usage::UsageLog;
@@ -108,6 +111,7 @@ pub(super) struct Services {
     pub(super) api: Api,
     pub(super) snapshots: Arc<Snapshots>,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) clock_check: Arc<ClockCheck>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) health: Arc<Health>,
     pub(super) meta: Arc<dyn MetaStore>,
@@ -154,9 +158,12 @@ impl Services {
             dialer,
             certificate,
         } = components;
+        let gateway_clock = Arc::new(GatewayClock::new(clock));
+        let clock: Arc<dyn Clock> = Arc::clone(&gateway_clock) as _;
+        let exchange = Arc::new(DatedExchange { inner: exchange, clock: Arc::clone(&gateway_clock) });
         let cluster_names = keyring.cluster_names();
         let named = |exchange| Arc::new(NamedExchange::new(exchange, cluster_names.clone()));
-        let (exchange, identities) = (named(exchange), named(identities));
+        let (exchange, identities) = (named(exchange as Arc<dyn HttpExchange>), named(identities));
         let identity = dialer.identity().cloned();
         let metrics = Metrics::new(&telemetry.meter());
         let keyring = Arc::new(keyring);
@@ -184,17 +191,28 @@ impl Services {
         let (client, refusals) =
             UpstreamClient::new(exchange, Arc::clone(&clock), metrics.clone(), config.timeouts, stagger);
         let client = Arc::new(client);
+        let clock_check = Arc::new(ClockCheck {
+            clock: Arc::clone(&gateway_clock),
+            session: Arc::clone(&session),
+            meta: Arc::clone(&meta),
+            metadata: Arc::clone(&metadata_cache),
+            store: Arc::clone(&store),
+            client: Arc::clone(&client),
+            snapshots: Arc::clone(&snapshots),
+            metrics: metrics.clone(),
+            asked_at: tokio::sync::Mutex::default(),
+        });
         let health = Arc::new(Health::new(
             Arc::clone(&store),
             Arc::clone(&session),
             telemetry,
             identity.clone(),
-            Arc::clone(&clock),
+            Arc::clone(&clock_check),
         ));
         let fleet_reporter = Arc::new(FleetReporter {
             client: Arc::clone(&client),
             metrics: metrics.clone(),
-            clock: Arc::clone(&clock),
+            clock: Arc::clone(&gateway_clock),
             draining: health.draining().clone(),
             objects: Arc::clone(&objects),
             identity: identity.clone(),
@@ -221,7 +239,7 @@ impl Services {
         let blobs = Arc::new(Blobs::new(&context, Arc::clone(&meta), space));
         let prefetcher = config.prefetch.map(|settings| Prefetcher::new(&context, Arc::clone(blobs.fills()), settings));
         let usage = Arc::new(UsageLog::new(Arc::clone(&clock), config.region.clone()));
-        let authenticator = Arc::new(Authenticator::new(Jobs::new(identities)));
+        let authenticator = Arc::new(Authenticator::new(Jobs::new(identities, Arc::clone(&clock))));
         let public_url = PublicUrl::new(config.public_url.clone());
         let audit_room = Arc::new(audit::AuditRoom::default());
         let audit_storage = audit::AuditStorage {
@@ -250,7 +268,7 @@ impl Services {
         let scrubber = Arc::new(Scrubber {
             meta: Arc::clone(&meta),
             store: Arc::clone(&store),
-            clock: Arc::clone(&clock),
+            clock: Arc::clone(&gateway_clock),
             region: config.region.clone(),
             unknown_after: config.storage.unknown_after,
             warm_up: Arc::clone(&warm_up),
@@ -331,7 +349,7 @@ impl Services {
             segments,
             room: audit_room,
             log: Arc::clone(&puller.audit),
-            clock: Arc::clone(&clock),
+            clock: gateway_clock,
             metrics: puller.metrics.clone(),
         };
         let space_manager = SpaceManager {
@@ -354,6 +372,7 @@ impl Services {
             api,
             snapshots,
             clock,
+            clock_check,
             keyring,
             health,
             meta,

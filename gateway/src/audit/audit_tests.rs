@@ -110,9 +110,10 @@ async fn fixture_with(
         segments: segments.clone(),
         room,
         log: Arc::clone(&log),
-        clock: Arc::clone(&clock) as Arc<_>,
+        clock: Arc::new(crate::clock::GatewayClock::new(Arc::clone(&clock) as Arc<_>)),
         metrics,
     };
+    retention.clock.record("an upstream", NOON);
     Fixture { log, tasks, reader, retention, clock, meta, store, segments, telemetry, dir }
 }
 
@@ -498,6 +499,23 @@ async fn segments_past_their_retention_time_are_deleted() {
     }
     fixture.retention.apply(&mut StoredDays::default()).await.unwrap();
     assert_eq!(fixture.segments.days().await.unwrap(), days[1..]);
+}
+
+#[tokio::test]
+async fn a_clock_that_is_ahead_deletes_no_segments_and_its_own_go_first() {
+    let fixture = fixture().await;
+    let days = [TODAY.before(1), TODAY.after(1000)];
+    for day in days {
+        let name = SegmentName::new(day, "gw-000000000000001-1.jsonl").unwrap();
+        fixture.segments.put(&name, Bytes::from_static(b"{}\n")).await.unwrap();
+    }
+    fixture.clock.set(days[1].start());
+    fixture.retention.apply(&mut StoredDays::default()).await.unwrap();
+    assert_eq!(fixture.segments.days().await.unwrap(), days);
+    fixture.clock.set(NOON);
+    fixture.retention.room.set_limit(4096, 1);
+    fixture.retention.apply(&mut StoredDays::default()).await.unwrap();
+    assert_eq!(fixture.segments.days().await.unwrap(), days[..1]);
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use tracing::warn;
 
 use super::log::AuditLog;
@@ -23,7 +23,7 @@ pub struct AuditedBody {
     body: Body,
     /// Bytes since the previous record.
     sent: u64,
-    recorded_at: Timestamp,
+    recorded_at: Monotonic,
     log: Arc<AuditLog>,
     /// Names the cause of a failed body in one word.
     cause: fn(&axum::Error) -> String,
@@ -45,7 +45,7 @@ impl AuditedBody {
         outcome: PullOutcome,
         cause: fn(&axum::Error) -> String,
     ) -> Self {
-        Self { body, sent: 0, recorded_at: log.now(), log, cause, pull: Some((pull, outcome)) }
+        Self { body, sent: 0, recorded_at: log.monotonic(), log, cause, pull: Some((pull, outcome)) }
     }
 
     /// The client only sees its connection break. The log and the audit record have the cause, under the request id.
@@ -63,7 +63,7 @@ impl AuditedBody {
         if http_body::Body::is_end_stream(&self.body) {
             return;
         }
-        let now = self.log.now();
+        let now = self.log.monotonic();
         if now.since(self.recorded_at) >= AUDIT_PROGRESS_EVERY
             && let Some((pull, outcome)) = &self.pull
         {

@@ -6,7 +6,7 @@ use http::Method;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::image::Reference;
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use tokio::sync::mpsc;
 
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord};
@@ -83,8 +83,8 @@ impl AuditLog {
     }
 
     /// The time by the clock of the records.
-    pub(super) fn now(&self) -> Timestamp {
-        self.clock.now()
+    pub(super) fn monotonic(&self) -> Monotonic {
+        self.clock.monotonic()
     }
 
     /// Records a change. Changes are few and none is dropped, so this waits while the queue is full.

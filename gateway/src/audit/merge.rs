@@ -132,7 +132,7 @@ impl EventMerger {
     /// Whether the records of counted events are to be written.
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
         // After a change of the clock, they do not wait for the time at which they began.
-        let is_old = now.since(self.began) >= MERGE_FOR || now.after(MERGE_FOR) < self.began;
+        let is_old = now.distance(self.began) >= MERGE_FOR;
         !self.events.is_empty() && (is_old || self.events.len() >= MERGE_MAX)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::HeaderValue;
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::daily::Day;
 use roadstead_proto::domain::limits;
 use roadstead_storage::error::StorageError;
@@ -16,6 +16,7 @@ use super::log::AuditLog;
 use super::record::{ChangeRecord, ObjectLine, PrincipalLine};
 use super::room::{AuditRoom, stored_size};
 use super::spool::first_record_at;
+use crate::clock::GatewayClock;
 use crate::metrics::Metrics;
 
 /// Concurrent deletions. A bucket takes some 50 ms for each.
@@ -26,7 +27,7 @@ pub struct AuditRetention {
     pub segments: Segments,
     pub room: Arc<AuditRoom>,
     pub log: Arc<AuditLog>,
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<GatewayClock>,
     pub metrics: Metrics,
 }
 
@@ -47,8 +48,12 @@ impl AuditRetention {
         let (today, limit) = (Day::of(self.clock.now()), self.room.limit());
         self.measure(today, days).await?;
         let mut stored: u64 = days.0.values().sum();
-        let oldest = today.before(limits::AUDIT_KEPT_DAYS);
-        for (&day, bytes) in &mut days.0 {
+        let oldest = Day::of(self.clock.confirmed().unwrap_or_default()).before(limits::AUDIT_KEPT_DAYS);
+        // Days of a clock that was ahead would outlast all others. If space is short, they go first.
+        let is_future = |day: Day| self.clock.confirmed_now().is_some() && day > today.after(1);
+        let mut in_order: Vec<_> = days.0.iter_mut().collect();
+        in_order.sort_by_cached_key(|(day, _)| (**day >= oldest, !is_future(**day)));
+        for (&day, bytes) in in_order {
             let is_expired = day < oldest;
             if !is_expired && stored <= limit {
                 break;

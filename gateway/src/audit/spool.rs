@@ -113,9 +113,9 @@ impl AuditSpool {
         Ok(count)
     }
 
-    /// Whether the active file is old enough to be closed.
+    /// Whether the active file is old enough to be closed, or the clock was set back.
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
-        self.open.as_ref().is_some_and(|open| now.since(open.first) >= limits::AUDIT_SEGMENT_AGE)
+        self.open.as_ref().is_some_and(|open| now.distance(open.first) >= limits::AUDIT_SEGMENT_AGE)
     }
 
     /// Whether there is no work at `now`: nothing to sync, close or upload.

@@ -71,7 +71,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn authenticator() -> Authenticator {
-    Authenticator::new(Jobs::new(Arc::new(NoNetwork)))
+    Authenticator::new(Jobs::new(Arc::new(NoNetwork), Arc::new(ManualClock::at(NOW))))
 }
 
 fn authenticate(snapshot: &Snapshot, value: &str, now: Timestamp) -> Result<Principal, AuthError> {
@@ -106,6 +106,13 @@ fn basic_and_bearer() {
         &ManualClock::at(NOW),
     ));
     assert!(matches!(anonymous, Ok(Principal::Anonymous)));
+}
+
+#[test]
+fn a_jwt_of_a_clock_that_was_far_ahead_is_refused() {
+    let snapshot = snapshot(&[1], vec![token()]);
+    let jwt = bearer_jwt(&snapshot, Subject::Token(1), NOW.after(2 * limits::LOGIN_TOKEN_LIFETIME));
+    assert_eq!(authenticate(&snapshot, &jwt, NOW).err(), Some(AuthError::Unknown));
 }
 
 #[test]

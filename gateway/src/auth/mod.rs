@@ -310,7 +310,9 @@ fn unexpired(token: &Arc<Token>, now: Timestamp) -> Result<&Arc<Token>, AuthErro
 
 /// Returns the principal of a Roadstead JWT, with its current group and role.
 fn of_jwt(jwt: Arc<VerifiedJwt>, snapshot: &Snapshot, now: Timestamp) -> Result<Principal, AuthError> {
-    if now >= jwt.expires_at || snapshot.signing.of(jwt.key, now).is_none() {
+    // A JWT that is valid for longer than any can be was issued by a clock that was ahead.
+    let is_from_the_future = jwt.expires_at.since(now) > limits::LOGIN_TOKEN_LIFETIME + limits::JWT_LEEWAY;
+    if now >= jwt.expires_at || is_from_the_future || snapshot.signing.of(jwt.key, now).is_none() {
         return Err(AuthError::Unknown);
     }
     let principal = match &jwt.grant.subject {

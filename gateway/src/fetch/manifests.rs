@@ -347,7 +347,7 @@ impl ManifestRequest<'_> {
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };
         // The time of the answer, not of the later recording.
-        let tag = verdict(&fetched).map(|verdict| (verdict, clock.now()));
+        let tag = verdict(&fetched).map(|verdict| (verdict, clock.monotonic()));
         let content = DeliveredContent {
             entry: entry.clone(),
             upstream_epoch: view.upstream.epoch,

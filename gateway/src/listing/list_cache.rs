@@ -93,7 +93,7 @@ where
         // An expired list may be served, but not an expired "not here".
         let stale = || {
             let cached = self.cached.last(&list).filter(|cached| matches!(cached.answer.0, UpstreamAnswer::Here(_)))?;
-            let by = self.clock.now().since(cached.until());
+            let by = self.clock.monotonic().since(cached.until());
             (by < view.upstream.settings.stale_if_error).then_some((cached.answer.0, by))
         };
         let fetch = |requesters| {

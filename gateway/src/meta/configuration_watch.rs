@@ -9,7 +9,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::outcome::{Changed, WatchEvent};
 use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use roadstead_proto::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -55,13 +55,14 @@ impl Snapshots {
     ) -> Result<Self, MetaError> {
         let configuration = meta.configuration(Consistency::Local).await?;
         let current = ArcSwap::from_pointee(Snapshot::build(configuration, &keyring));
-        let (last_event, reached) = (AtomicU64::new(clock.now().0), watch::Sender::new(current.load().revision.0));
+        let (last_event, reached) =
+            (AtomicU64::new(clock.monotonic().0), watch::Sender::new(current.load().revision.0));
         Ok(Self { current, keyring, meta, clock, last_event, reached })
     }
 
     /// Time since the last event from the metadata. Later revocations are unknown here.
     pub fn disconnected_for(&self) -> Duration {
-        self.clock.now().since(Timestamp(self.last_event.load(Ordering::Relaxed)))
+        self.clock.monotonic().since(Monotonic(self.last_event.load(Ordering::Relaxed)))
     }
 
     /// The revision up to which every change is applied here.
@@ -97,7 +98,7 @@ impl Snapshots {
     }
 
     fn record_event(&self) {
-        self.last_event.store(self.clock.now().0, Ordering::Relaxed);
+        self.last_event.store(self.clock.monotonic().0, Ordering::Relaxed);
     }
 
     /// The current snapshot. Each request uses one snapshot for all of its decisions.

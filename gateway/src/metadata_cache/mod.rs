@@ -56,6 +56,7 @@ pub struct CacheGeneration(u64);
 pub struct MetadataCache {
     meta: Arc<dyn MetaStore>,
     region: RegionId,
+    clock: Arc<dyn Clock>,
     content: Cache<ContentKey, AccessibleContent>,
     descriptors: Cache<ContentKey, Descriptor>,
     tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
@@ -99,7 +100,8 @@ impl MetadataCache {
             content: rows(),
             descriptors: rows(),
             tags: rows(),
-            failures: RecentFailures::new(clock),
+            failures: RecentFailures::new(Arc::clone(&clock)),
+            clock,
             repositories,
             generation,
             unreadable,
@@ -300,7 +302,7 @@ impl MetadataCache {
         }
         let EntryRef { upstream, repository, reference } = entry;
         if let Some(cached) = reference.tag().and_then(|tag| self.tags.get(&(upstream, repository, tag.clone()))) {
-            cached.merge_entry(row, true);
+            cached.merge_entry(row, true, self.clock.now());
         }
     }
 
@@ -316,7 +318,7 @@ impl MetadataCache {
         consistency: Consistency,
     ) -> Result<(), MetaError> {
         if let Some(entry) = self.meta.tag_entry(view.upstream.id, repository, tag, consistency).await? {
-            cached.merge_entry(entry, false);
+            cached.merge_entry(entry, false, self.clock.now());
         }
         Ok(())
     }
@@ -341,6 +343,7 @@ impl MetadataCache {
                 cached.set_served(id);
             } else if let Some(absence) = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id)
                 && Some((route.routing, absence.asked_at)) > known
+                && self.clock.now().age_of(absence.asked_at).is_some()
             {
                 cached.set_absence(id, *absence, route.routing);
             }

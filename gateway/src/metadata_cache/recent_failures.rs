@@ -10,7 +10,7 @@ use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::UpstreamId;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use roadstead_proto::domain::upstream::CredentialId;
 
 use crate::cache::Cache;
@@ -46,7 +46,7 @@ pub struct RecentFailures {
     deleted_images: Cache<(UpstreamId, Epoch, RepositoryName), Timestamp>,
     /// Whether there are any. Nearly always false, so that warm pulls need no lookup.
     has_deleted_images: AtomicBool,
-    downloads: Remembered<EntryRef, Timestamp>,
+    downloads: Remembered<EntryRef, Monotonic>,
     clock: Arc<dyn Clock>,
 }
 
@@ -74,11 +74,11 @@ impl RecentFailures {
 
     /// Remembers that the download of a blob has failed.
     pub fn download_failed(&self, blob: EntryRef) {
-        self.downloads.insert(blob, self.clock.now(), FAILED_DOWNLOAD_TTL);
+        self.downloads.insert(blob, self.clock.monotonic(), FAILED_DOWNLOAD_TTL);
     }
 
     /// When the download of a blob last failed, if that was recently.
-    pub fn download_failed_at(&self, blob: &EntryRef) -> Option<Timestamp> {
+    pub fn download_failed_at(&self, blob: &EntryRef) -> Option<Monotonic> {
         self.downloads.get(blob)
     }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use roadstead_proto::domain::entry::{Absence, TagEntry};
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::registry::RegistryId;
+use roadstead_proto::domain::time::Timestamp;
 
 /// A tag of one upstream. Clones share their state. A purge removes the tag from the cache, so that an answer that was requested
 /// before the purge reaches only the requests that already hold a clone.
@@ -61,11 +62,16 @@ impl CachedTag {
         self.replace_entry(entry, |new, known| new.upstream_epoch >= known.upstream_epoch);
     }
 
-    /// Keeps a row of the metadata, unless a later answer is known. An announced row is the later one of two with the same time.
-    pub(super) fn merge_entry(&self, entry: TagEntry, is_announced: bool) {
+    /// Keeps a row of the metadata, unless a later answer is known. An announced row is the later one of two with the same time. A time
+    /// in the future counts as earlier than any other, except in an announcement: that row was just recorded.
+    pub(super) fn merge_entry(&self, mut entry: TagEntry, is_announced: bool, now: Timestamp) {
         self.change(|shared| shared.is_recorded = true);
+        let checked_at = |entry: &TagEntry| now.age_of(entry.checked_at).map(|_| entry.checked_at);
+        if is_announced {
+            entry.checked_at = checked_at(&entry).unwrap_or(now);
+        }
         self.replace_entry(entry, |new, known| {
-            (new.upstream_epoch, new.checked_at, is_announced) > (known.upstream_epoch, known.checked_at, false)
+            (new.upstream_epoch, checked_at(new), is_announced) > (known.upstream_epoch, checked_at(known), false)
         });
     }
 

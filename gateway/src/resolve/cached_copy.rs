@@ -174,8 +174,9 @@ impl CachedCopies {
         for (view, answers) in permit.registry().upstreams.iter().zip(answers) {
             let validity = view.upstream.settings.validity;
             if let Some(absence) = absence(permit, view, &answers) {
-                oldest = oldest.max(now.since(absence.asked_at));
-                is_recheck_due |= now.since(absence.asked_at) >= absence.pause(validity);
+                let age = now.age_of(absence.asked_at)?;
+                oldest = oldest.max(age);
+                is_recheck_due |= age >= absence.pause(validity);
                 continue;
             }
             let entry = answers.entry?;
@@ -222,7 +223,7 @@ impl CachedCopies {
             Freshness::Fresh => Some(CacheStatus::Hit),
             Freshness::Stale => {
                 let stretched = self.client.validity(view, entry.checked_at, now);
-                (now.since(entry.checked_at) < stretched).then_some(CacheStatus::Stretched)
+                (now.age_of(entry.checked_at)? < stretched).then_some(CacheStatus::Stretched)
             }
             Freshness::Expired => None,
         }

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::ObjectKey;

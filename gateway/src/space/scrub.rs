@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::digest::{Digest, Verifier};
 use roadstead_proto::domain::entry::ObjectKey;
@@ -17,6 +17,7 @@ use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::object::{ObjectsQuery, ReferencedObject, SizedObject, StorageQuery};
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::registry::RegionId;
+use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::meta::{MetaError, MetaStore};
 use roadstead_storage::blob::{BlobStore, ListedObject, ListingScope, PutPart};
 use roadstead_storage::error::StorageError;
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::owner::{self, OwnerError};
+use crate::clock::GatewayClock;
 use crate::warm_up::WarmUp;
 
 /// Objects that are looked up together.
@@ -37,7 +39,7 @@ const VERIFY_FOR: Duration = Duration::from_secs(1);
 pub struct Scrubber {
     pub meta: Arc<dyn MetaStore>,
     pub store: Arc<dyn BlobStore>,
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<GatewayClock>,
     pub region: RegionId,
     /// Younger objects and uploads may belong to a download that is not recorded yet.
     pub unknown_after: Duration,
@@ -90,7 +92,12 @@ impl Scrubber {
     ) -> Result<ListedObjects, ScrubError> {
         if delete {
             owner::check(&*self.meta, &*self.store, &self.region).await?;
-            self.abort_uploads().await;
+        }
+        // The times of the objects are those of the store's clock. A bucket that takes no writes can still be listed.
+        let now = self.store.time().await.ok().flatten().or_else(|| self.clock.confirmed());
+        let now = now.unwrap_or_else(|| self.clock.now());
+        if delete {
+            self.abort_uploads(now).await;
         }
         let mut pages = self.store.list(ListingScope::All).try_ready_chunks(LISTED_AT_ONCE);
         let (mut found, mut retired) = (ListedObjects::default(), None);
@@ -98,7 +105,7 @@ impl Scrubber {
             let page = page.map_err(|error| error.1)?;
             found.objects += page.iter().filter(|listed| listed.part == PutPart::Object).count() as u64;
             let unknown = self.unknown(&page, &mut retired).await?;
-            let old = self.clock.now().before(age);
+            let old = now.before(age);
             let young: HashSet<_> =
                 page.iter().filter(|listed| listed.modified > old).map(|listed| listed.key).collect();
             let (young, objects): (Vec<_>, Vec<_>) =
@@ -123,8 +130,8 @@ impl Scrubber {
         Ok(found)
     }
 
-    async fn abort_uploads(&self) {
-        match self.store.abort_uploads(self.clock.now().before(self.unknown_after)).await {
+    async fn abort_uploads(&self, now: Timestamp) {
+        match self.store.abort_uploads(now.before(self.unknown_after)).await {
             Ok(0) => {}
             Ok(uploads) => info!(uploads, "unfinished uploads of stopped gateways were aborted"),
             Err(error) => {

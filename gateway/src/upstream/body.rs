@@ -36,7 +36,7 @@ impl TrackedBody {
 
     fn finish(&mut self, result: Result<(), UpstreamFault>) {
         if let Some(guard) = self.guard.take() {
-            guard.finish(&result.map(UpstreamAnswer::Here), self.clock.now());
+            guard.finish(&result.map(UpstreamAnswer::Here), self.clock.monotonic());
         }
     }
 }

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 
 use super::error::UpstreamFault;
 use crate::remembered::Timed;
@@ -84,10 +84,10 @@ pub struct CircuitBreaker {
     /// Number of times it opened since it last closed.
     openings: u32,
     /// The end of the wait that the upstream requested from this gateway, and the status of that response.
-    requested_wait: Option<(Timestamp, StatusCode)>,
+    requested_wait: Option<(Monotonic, StatusCode)>,
     /// End of the latest wait that was applied, from the upstream or from another gateway. A repeated report of it
     /// changes nothing.
-    applied_until: Timestamp,
+    applied_until: Monotonic,
 }
 
 #[derive(Debug, Clone)]
@@ -122,7 +122,7 @@ impl CircuitBreaker {
     }
 
     /// Whether a request would be refused now.
-    pub fn refusal(&self, now: Timestamp) -> Option<UpstreamFault> {
+    pub fn refusal(&self, now: Monotonic) -> Option<UpstreamFault> {
         match &self.state {
             BreakerState::Open { pause, probing } if *probing || pause.is_valid(now) => {
                 // The result of the probe is known soon, so the other requests get a short retry time.
@@ -137,7 +137,7 @@ impl CircuitBreaker {
     ///
     /// # Errors
     /// While the breaker is open, and while another request probes.
-    pub fn admit(&mut self, subject: u64, is_resume: bool, now: Timestamp) -> Result<BreakerPermit, UpstreamFault> {
+    pub fn admit(&mut self, subject: u64, is_resume: bool, now: Monotonic) -> Result<BreakerPermit, UpstreamFault> {
         let mut probe = false;
         if !is_resume {
             if let Some(refused) = self.refusal(now) {
@@ -151,7 +151,7 @@ impl CircuitBreaker {
     }
 
     /// Records how a request ended.
-    pub fn record(&mut self, permit: BreakerPermit, result: RequestResult, now: Timestamp) {
+    pub fn record(&mut self, permit: BreakerPermit, result: RequestResult, now: Monotonic) {
         if permit.generation != self.generation {
             return;
         }
@@ -183,13 +183,13 @@ impl CircuitBreaker {
     }
 
     /// The remaining wait that the upstream requested from this gateway, and the status of that response.
-    pub fn requested_wait(&self, now: Timestamp) -> Option<(Duration, StatusCode)> {
+    pub fn requested_wait(&self, now: Monotonic) -> Option<(Duration, StatusCode)> {
         let (until, status) = self.requested_wait.filter(|(until, _)| now < *until)?;
         Some((until.since(now), status))
     }
 
     /// Applies a wait that the upstream requested from another gateway. This gateway waits longer by `stagger`.
-    pub fn apply_report(&mut self, until: Timestamp, status: StatusCode, stagger: Duration, now: Timestamp) {
+    pub fn apply_report(&mut self, until: Monotonic, status: StatusCode, stagger: Duration, now: Monotonic) {
         if until <= now || until <= self.applied_until {
             return;
         }
@@ -211,7 +211,7 @@ impl CircuitBreaker {
     }
 
     /// Lets the next request probe, because the upstream answered elsewhere at `at`. A wait that it requested stays.
-    pub fn apply_recovery(&mut self, at: Timestamp) {
+    pub fn apply_recovery(&mut self, at: Monotonic) {
         if let BreakerState::Open { pause, .. } = &mut self.state
             && self.applied_until <= at
         {
@@ -219,7 +219,7 @@ impl CircuitBreaker {
         }
     }
 
-    fn open(&mut self, fault: UpstreamFault, now: Timestamp) {
+    fn open(&mut self, fault: UpstreamFault, now: Monotonic) {
         let max_backoff = match fault {
             UpstreamFault::RateLimited { .. } => BREAKER_RATE_LIMITED_MAX,
             _ => BREAKER_PAUSE_MAX,
@@ -253,7 +253,7 @@ mod tests {
 
     use super::*;
 
-    const START: Timestamp = Timestamp(1_000_000);
+    const START: Monotonic = Monotonic(1_000_000);
 
     fn down() -> UpstreamFault {
         UpstreamFault::Connection("refused".into())
@@ -267,12 +267,12 @@ mod tests {
         UpstreamFault::Status { status: StatusCode::from_u16(code).unwrap(), retry_after: None }
     }
 
-    fn at(seconds: u64) -> Timestamp {
+    fn at(seconds: u64) -> Monotonic {
         START.after(Duration::from_secs(seconds))
     }
 
     impl CircuitBreaker {
-        fn request(&mut self, subject: u64, result: RequestResult, now: Timestamp) {
+        fn request(&mut self, subject: u64, result: RequestResult, now: Monotonic) {
             let permit = self.admit(subject, false, now).unwrap();
             self.record(permit, result, now);
         }
@@ -361,7 +361,7 @@ mod tests {
             let mut now = START;
             for seconds in seconds {
                 let pause = Duration::from_secs(seconds);
-                assert!(breaker.refusal(Timestamp(now.after(pause).0 - 1)).is_some(), "{fault}: before {seconds}");
+                assert!(breaker.refusal(Monotonic(now.after(pause).0 - 1)).is_some(), "{fault}: before {seconds}");
                 now = now.after(pause);
                 assert!(breaker.refusal(now).is_none(), "{fault}: after {seconds}");
                 breaker.request(1, RequestResult::Fault(fault.clone()), now);

@@ -18,7 +18,7 @@ use http::{HeaderMap, StatusCode};
 use roadstead_proto::domain::fleet::{RetryAfter, SourceStatus};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use roadstead_proto::domain::upstream::SourceId;
 use tracing::{info, warn};
 
@@ -61,13 +61,13 @@ struct SourceHealth {
     /// The upstreams with this source, for the gauges. They are few, because they share one address and account.
     upstreams: Vec<UpstreamId>,
     /// When a connection test of this gateway last worked, or a response closed one of its breakers.
-    recovered_at: Option<Timestamp>,
+    recovered_at: Option<Monotonic>,
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
 }
 
 impl SourceHealth {
-    fn apply_recovery(&mut self, at: Timestamp) {
+    fn apply_recovery(&mut self, at: Monotonic) {
         self.blobs.apply_recovery(at);
         self.manifests.apply_recovery(at);
     }
@@ -120,7 +120,7 @@ impl CircuitBreakers {
         circuit: Circuit,
         subject: u64,
         is_resume: bool,
-        now: Timestamp,
+        now: Monotonic,
     ) -> Result<RequestGuard, UpstreamFault> {
         let health = self.sources.get_or_default(&key(view));
         let permit = {
@@ -155,13 +155,13 @@ impl CircuitBreakers {
     }
 
     /// The fault with which a request would be refused now. The call does not count as a request.
-    pub(super) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Timestamp) -> Option<UpstreamFault> {
+    pub(super) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> Option<UpstreamFault> {
         let health = self.sources.get(&key(view))?;
         lock(&health).breaker(circuit).refusal(now)
     }
 
     /// Records the rate budget that a response reports.
-    pub(super) fn record_rate_budget(&self, view: &UpstreamView, headers: &HeaderMap, now: Timestamp) {
+    pub(super) fn record_rate_budget(&self, view: &UpstreamView, headers: &HeaderMap, now: Monotonic) {
         let Some(reading) = RateLimitStatus::from_headers(headers, now) else { return };
         self.metrics.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
         let health = self.sources.get_or_default(&key(view));
@@ -180,7 +180,7 @@ impl CircuitBreakers {
     }
 
     /// Records that a connection test worked.
-    pub(super) fn record_recovery(&self, view: &UpstreamView, now: Timestamp) {
+    pub(super) fn record_recovery(&self, view: &UpstreamView, now: Monotonic) {
         let health = self.sources.get_or_default(&key(view));
         let mut locked = lock(&health);
         locked.recovered_at = Some(now);
@@ -188,7 +188,7 @@ impl CircuitBreakers {
     }
 
     /// The valid rate budgets and waits that sources reported to this gateway, for the other gateways.
-    pub(super) fn report(&self, now: Timestamp) -> Vec<SourceStatus> {
+    pub(super) fn report(&self, now: Monotonic) -> Vec<SourceStatus> {
         let statuses = self.sources.iter().map(|entry| {
             let ((group, source), health) = &*entry;
             let locked = lock(health);
@@ -210,7 +210,7 @@ impl CircuitBreakers {
     /// Applies the reports of other gateways. `requested_at` is when they were requested. Ages and waits are counted
     /// from then, so that no report looks newer than it is, and a report of this gateway that comes back changes
     /// nothing.
-    pub(super) fn apply(&self, statuses: &[SourceStatus], requested_at: Timestamp, now: Timestamp) {
+    pub(super) fn apply(&self, statuses: &[SourceStatus], requested_at: Monotonic, now: Monotonic) {
         for status in statuses {
             let reading = status.rate.as_ref();
             let reading =
@@ -244,8 +244,8 @@ impl CircuitBreakers {
         health: &mut SourceHealth,
         circuit: Circuit,
         wait: RetryAfter,
-        requested_at: Timestamp,
-        now: Timestamp,
+        requested_at: Monotonic,
+        now: Monotonic,
     ) {
         let status = StatusCode::from_u16(wait.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
         let until = requested_at.after(wait.left.min(limits::BREAKER_RETRY_AFTER_MAX));
@@ -263,7 +263,7 @@ impl CircuitBreakers {
     }
 
     /// Whether the rest of the upstream's rate budget is for clients.
-    pub(super) fn is_rate_budget_low(&self, view: &UpstreamView, now: Timestamp) -> bool {
+    pub(super) fn is_rate_budget_low(&self, view: &UpstreamView, now: Monotonic) -> bool {
         let health = self.sources.get(&key(view));
         health.is_some_and(|health| lock(&health).budget.as_ref().is_some_and(|budget| budget.is_low(now)))
     }
@@ -273,8 +273,8 @@ impl CircuitBreakers {
         &self,
         view: &UpstreamView,
         validity: Duration,
-        checked_at: Timestamp,
-        now: Timestamp,
+        checked_at: Monotonic,
+        now: Monotonic,
     ) -> Duration {
         let health = self.sources.get(&key(view));
         let reading = health.and_then(|health| lock(&health).budget.clone());
@@ -284,7 +284,7 @@ impl CircuitBreakers {
 
 impl RequestGuard {
     /// Records how the request ended.
-    pub(super) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>, UpstreamFault>, now: Timestamp) {
+    pub(super) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>, UpstreamFault>, now: Monotonic) {
         let result = match answer {
             Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
             _ => RequestResult::Answered,
@@ -292,7 +292,7 @@ impl RequestGuard {
         self.end(result, now);
     }
 
-    fn end(&mut self, result: RequestResult, now: Timestamp) {
+    fn end(&mut self, result: RequestResult, now: Monotonic) {
         let Some(permit) = self.permit.take() else { return };
         let (upstream, circuit) = (self.upstream, self.circuit.label());
         let (before, after) = {
@@ -324,7 +324,7 @@ impl RequestGuard {
 impl Drop for RequestGuard {
     fn drop(&mut self) {
         // The time is used for faults only.
-        self.end(RequestResult::Abandoned, Timestamp(0));
+        self.end(RequestResult::Abandoned, Monotonic(0));
     }
 }
 

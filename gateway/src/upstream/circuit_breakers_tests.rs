@@ -5,13 +5,14 @@ use proptest::prelude::*;
 use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::fleet::{MergedSources, RateReading};
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
+use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings};
 
 use super::*;
 use crate::meta::snapshot::UpstreamCredentials;
 use crate::telemetry::Telemetry;
 
-const NOW: Timestamp = Timestamp(1_000_000_000);
+const NOW: Monotonic = Monotonic(1_000_000_000);
 const HOUR: Duration = Duration::from_secs(3600);
 const STAGGER: Duration = Duration::from_secs(3);
 
@@ -22,11 +23,11 @@ fn breakers() -> CircuitBreakers {
 fn view() -> UpstreamView {
     let settings = UpstreamSettings::new("first", "http://127.0.0.1:1".parse().unwrap());
     let (id, group, epoch) = (UpstreamId(1), GroupId(1), Epoch(1));
-    let upstream = Upstream { id, group, settings, epoch, created_at: NOW, updated_at: NOW };
+    let upstream = Upstream { id, group, settings, epoch, created_at: Timestamp(0), updated_at: Timestamp(0) };
     UpstreamView { source: upstream.source(), upstream, sign_in: UpstreamCredentials::Anonymous }
 }
 
-fn at(seconds: u64) -> Timestamp {
+fn at(seconds: u64) -> Monotonic {
     NOW.after(Duration::from_secs(seconds))
 }
 
@@ -51,14 +52,14 @@ fn wait_status(seconds: u64) -> SourceStatus {
 }
 
 impl CircuitBreakers {
-    fn receive_429(&self, retry_after: u64, now: Timestamp) {
+    fn receive_429(&self, retry_after: u64, now: Monotonic) {
         let guard = self.admit(&view(), Circuit::Manifests, 1, false, now).unwrap();
         let retry_after = Some(Duration::from_secs(retry_after));
         guard.finish::<()>(&Err(UpstreamFault::RateLimited { retry_after }), now);
     }
 
     /// The effective validity of a tag with one hour, and the remaining waits for manifests and for blobs.
-    fn effects(&self, now: Timestamp) -> (Duration, Option<Duration>, Option<Duration>) {
+    fn effects(&self, now: Monotonic) -> (Duration, Option<Duration>, Option<Duration>) {
         let waits = |circuit| self.refusal(&view(), circuit, now).and_then(|fault| fault.retry_after());
         (self.stretched(&view(), HOUR, now, now), waits(Circuit::Manifests), waits(Circuit::Blobs))
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::header::{CONTENT_TYPE, DATE, HeaderName, RETRY_AFTER};
 use http::{HeaderMap, StatusCode};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::time::Timestamp;
@@ -199,16 +199,22 @@ pub(super) fn is_head_inconclusive(fault: &UpstreamFault) -> bool {
     }
 }
 
-/// `Retry-After` as seconds or as a date (RFC 9110 §10.2.3), at most [`limits::RETRY_AFTER_MAX`].
+/// `Retry-After` as seconds or as a date (RFC 9110 §10.2.3), at most [`limits::RETRY_AFTER_MAX`]. A date counts from the `Date` of the
+/// response, because the clocks may differ.
 pub(super) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     let wait = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         text.parse().map_or(Duration::MAX, Duration::from_secs)
     } else {
-        let at = httpdate::parse_http_date(text).ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
-        at.saturating_sub(Duration::from_millis(now.0))
+        date(headers, &RETRY_AFTER)?.since(date(headers, &DATE).unwrap_or(now))
     };
     Some(wait.min(limits::RETRY_AFTER_MAX))
+}
+
+/// The value of a header that is a date (RFC 9110 §5.6.7).
+pub(super) fn date(headers: &HeaderMap, name: &HeaderName) -> Option<Timestamp> {
+    let date = httpdate::parse_http_date(headers.get(name)?.to_str().ok()?.trim()).ok()?;
+    Some(Timestamp(0).after(date.duration_since(std::time::UNIX_EPOCH).ok()?))
 }
 
 #[cfg(test)]

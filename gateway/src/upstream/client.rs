@@ -10,7 +10,7 @@ use roadstead_proto::domain::fleet::SourceStatus;
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use roadstead_proto::domain::upstream::{SourceId, UpstreamUrl};
 use tokio::sync::mpsc;
 use url::Url;
@@ -112,7 +112,7 @@ impl UpstreamClient {
     /// The fault with which the circuit breaker refuses requests now, if it does. Counts as a request that was not
     /// sent.
     pub fn open_fault(&self, view: &UpstreamView, circuit: Circuit) -> Option<UpstreamFault> {
-        let fault = self.breakers.refusal(view, circuit, self.clock.now())?;
+        let fault = self.breakers.refusal(view, circuit, self.clock.monotonic())?;
         self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
         Some(fault)
     }
@@ -124,12 +124,12 @@ impl UpstreamClient {
 
     /// Whether the rest of the upstream's rate budget is for clients.
     pub fn is_rate_budget_low(&self, view: &UpstreamView) -> bool {
-        self.breakers.is_rate_budget_low(view, self.clock.now())
+        self.breakers.is_rate_budget_low(view, self.clock.monotonic())
     }
 
     /// Whether the circuit breaker refuses requests now.
     pub fn is_paused(&self, view: &UpstreamView, circuit: Circuit) -> bool {
-        self.breakers.refusal(view, circuit, self.clock.now()).is_some()
+        self.breakers.refusal(view, circuit, self.clock.monotonic()).is_some()
     }
 
     /// Whether requests of a group to an upstream wait for their turn.
@@ -140,24 +140,25 @@ impl UpstreamClient {
     /// How long a tag that was confirmed at `checked_at` counts as fresh: its upstream's validity, stretched as the
     /// rate budget shrinks.
     pub fn validity(&self, view: &UpstreamView, checked_at: Timestamp, now: Timestamp) -> Duration {
-        self.breakers.stretched(view, view.upstream.settings.validity, checked_at, now)
+        self.stretched(view, view.upstream.settings.validity, checked_at, now)
     }
 
     /// The interval after `since` until an upstream is asked again, stretched in the same way.
     pub fn stretched(&self, view: &UpstreamView, pause: Duration, since: Timestamp, now: Timestamp) -> Duration {
-        self.breakers.stretched(view, pause, since, now)
+        let monotonic = self.clock.monotonic();
+        self.breakers.stretched(view, pause, monotonic.before(now.since(since)), monotonic)
     }
 
     /// Rate budgets, waits, recoveries and sign-ins, for the other gateways.
     pub fn source_statuses(&self) -> Vec<SourceStatus> {
-        let now = self.clock.now();
+        let now = self.clock.monotonic();
         self.breakers.report(now).into_iter().chain(self.guard.report(now)).take(REPORTED_SOURCES_MAX).collect()
     }
 
     /// Applies the reports of other gateways, which were requested at `requested_at`.
-    pub fn apply_source_statuses(&self, statuses: &[SourceStatus], requested_at: Timestamp) {
+    pub fn apply_source_statuses(&self, statuses: &[SourceStatus], requested_at: Monotonic) {
         statuses.iter().for_each(|status| self.guard.apply(status, requested_at));
-        self.breakers.apply(statuses, requested_at, self.clock.now());
+        self.breakers.apply(statuses, requested_at, self.clock.monotonic());
     }
 
     /// The memory budget for responses that are read whole.

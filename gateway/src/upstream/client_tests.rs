@@ -21,6 +21,13 @@ fn target_of(from: &str, location: &str) -> Option<Url> {
 }
 
 #[test]
+fn a_date_in_retry_after_counts_from_the_date_of_the_response() {
+    let headers = [("retry-after", "Wed, 21 Oct 2015 07:28:30 GMT"), ("date", "Wed, 21 Oct 2015 07:28:00 GMT")];
+    let headers = headers.into_iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+    assert_eq!(retry_after(&headers, Timestamp(0)), Some(Duration::from_secs(30)));
+}
+
+#[test]
 fn retry_after_is_a_number_of_seconds_or_a_date() {
     for (text, seconds) in [
         ("120", Some(120)),

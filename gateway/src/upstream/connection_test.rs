@@ -10,6 +10,7 @@ use std::time::Duration;
 use http::StatusCode;
 use roadstead_proto::domain::registry::GroupId;
 
+use super::circuit_breakers::Circuit;
 use super::client::UpstreamClient;
 use super::credential_guard::Account;
 use super::error::{UpstreamAnswer, UpstreamFault};
@@ -36,8 +37,16 @@ pub async fn run(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadli
         .await
         .map_err(|_| deadline.over())??;
     client.guard.record_accepted(&Account::of(view));
-    client.breakers.record_recovery(view, client.clock.now());
+    client.breakers.record_recovery(view, client.clock.monotonic());
     Ok(())
+}
+
+/// Requests `/v2/` without credentials, for the `Date` of the response. An upstream that has asked for a pause gets no request.
+pub async fn ask_for_time(client: &UpstreamClient, view: &UpstreamView) {
+    if !client.is_paused(view, Circuit::Manifests) {
+        let deadline = deadline(client, view.upstream.group);
+        drop(tokio::time::timeout(deadline.remaining(), ping(client, view, None, &deadline)).await);
+    }
 }
 
 async fn sign_in_once(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadline) -> Result<(), UpstreamFault> {

@@ -22,7 +22,7 @@ use roadstead_proto::domain::fleet::SourceStatus;
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use roadstead_proto::domain::upstream::SourceId;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -80,7 +80,7 @@ impl Account {
 #[derive(Debug, Default)]
 struct CredentialState {
     /// When the credentials were last accepted, and for which group.
-    accepted: Option<(Timestamp, GroupId)>,
+    accepted: Option<(Monotonic, GroupId)>,
     /// The repository that last delivered content with them.
     repository: Option<RepositoryName>,
     /// Allowed concurrent requests. Zero until the credentials are accepted.
@@ -149,13 +149,13 @@ impl CredentialGuard {
                 self.end_pause(&mut state);
                 self.metrics.credentials_refused(account.upstream, false);
             }
-            let is_quiet = state.accepted.is_some_and(|(at, _)| self.clock.now().since(at) > QUIET);
+            let is_quiet = state.accepted.is_some_and(|(at, _)| self.clock.monotonic().since(at) > QUIET);
             if is_quiet && state.concurrent > CONCURRENT_AFTER_QUIET {
                 attempts.allow(&mut state, CONCURRENT_AFTER_QUIET);
             }
         }
         let permit = deadline.queue(async |requester| attempts.requests.take(&requester.key()).await).await?;
-        let (state, now) = (attempts.state(), self.clock.now());
+        let (state, now) = (attempts.state(), self.clock.monotonic());
         let Some(refusal) = state.refusal.as_ref().filter(|refusal| refusal.is_valid(now)) else { return Ok(permit) };
         Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(refusal.until().since(now)))
     }
@@ -173,7 +173,7 @@ impl CredentialGuard {
         let (refusal, began) = (attempts.state().refusal.clone(), Instant::now());
         let result = match refusal {
             // After a pause, a check of each 401 would double the failed sign-ins.
-            Some(refusal) if refusal.is_valid(self.clock.now()) || status == StatusCode::UNAUTHORIZED => {
+            Some(refusal) if refusal.is_valid(self.clock.monotonic()) || status == StatusCode::UNAUTHORIZED => {
                 Err(UpstreamFault::CredentialsRefused(refusal.answer.status))
             }
             _ if *checked_at > Some(answered_at) => Ok(()),
@@ -209,7 +209,7 @@ impl CredentialGuard {
     }
 
     /// The recent sign-ins of this gateway, for the others.
-    pub(super) fn report(&self, now: Timestamp) -> impl Iterator<Item = SourceStatus> {
+    pub(super) fn report(&self, now: Monotonic) -> impl Iterator<Item = SourceStatus> {
         self.attempts.iter().filter_map(move |entry| {
             let (at, group) = entry.1.state().accepted?;
             let status = SourceStatus { signed_in: Some(now.since(at)), ..SourceStatus::new(group, entry.0.clone()) };
@@ -218,7 +218,7 @@ impl CredentialGuard {
     }
 
     /// Ends a pause that began before the sign-in that a gateway reports.
-    pub(super) fn apply(&self, status: &SourceStatus, requested_at: Timestamp) {
+    pub(super) fn apply(&self, status: &SourceStatus, requested_at: Monotonic) {
         let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
         let mut state = attempts.state();
         if state.refusal.as_ref().is_some_and(|refusal| refusal.at < requested_at.before(age)) {
@@ -238,12 +238,12 @@ impl CredentialGuard {
         let mut state = attempts.state();
         let concurrent = (state.concurrent + 1).clamp(CONCURRENT_AFTER_QUIET, CONCURRENT_MAX);
         attempts.allow(&mut state, concurrent);
-        state.accepted = Some((self.clock.now(), account.group));
+        state.accepted = Some((self.clock.monotonic(), account.group));
         self.end_pause(&mut state);
     }
 
     fn record_refused(&self, account: &Account, status: StatusCode) {
-        let (attempts, now) = (self.attempts.get_or_default(&account.source), self.clock.now());
+        let (attempts, now) = (self.attempts.get_or_default(&account.source), self.clock.monotonic());
         let mut state = attempts.state();
         let pause = match &state.refusal {
             // This sign-in was in progress when another one was refused.

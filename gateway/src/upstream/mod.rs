@@ -3,6 +3,7 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | [`http_exchange`] | the interface to the HTTP library: one request, one response, transport errors |
+//! | `dated_exchange` | passes the `Date` of each response to the clock of the gateway |
 //! | [`named_exchange`] | names this cluster in every request, so that it recognises loops |
 //! | [`transport`] | connection pools, HTTP/2 windows and pings; how long idle connections are kept; advice for TLS errors |
 //! | [`connection`] | settings by host: trusted CAs, client certificate, HTTP version; the longest silence; errors in PEM files |
@@ -44,6 +45,7 @@ pub mod client;
 pub mod connection;
 pub mod connection_test;
 pub mod credential_guard;
+pub(crate) mod dated_exchange;
 pub mod deadline;
 pub mod error;
 pub mod forbidden_address;

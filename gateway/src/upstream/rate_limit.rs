@@ -18,7 +18,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use roadstead_proto::domain::fleet::RateReading;
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 
 use crate::remembered::Timed;
 
@@ -48,7 +48,7 @@ pub type RateLimitStatus = Timed<RateBudget>;
 
 impl RateLimitStatus {
     /// Reads the headers. `None` if they report no budget.
-    pub fn from_headers(headers: &HeaderMap, now: Timestamp) -> Option<Self> {
+    pub fn from_headers(headers: &HeaderMap, now: Monotonic) -> Option<Self> {
         let text = |name: &str| headers.get(name)?.to_str().ok();
         let (remaining, window) = parse_quota(text("ratelimit-remaining")?)?;
         let limit = text("ratelimit-limit").and_then(parse_quota);
@@ -60,14 +60,14 @@ impl RateLimitStatus {
     }
 
     /// Converts a reading of another gateway, whose age is relative to `now`. `None` if its window has ended.
-    pub fn from_reading(reading: &RateReading, identity: Option<String>, now: Timestamp) -> Option<Self> {
+    pub fn from_reading(reading: &RateReading, identity: Option<String>, now: Monotonic) -> Option<Self> {
         let answer = RateBudget { limit: reading.limit, remaining: reading.remaining, identity };
         let validity = reading.window.min(BUDGET_WINDOW_MAX);
         (reading.age < validity).then_some(Self { answer, at: now.before(reading.age), validity })
     }
 
     /// Converts the reading for other gateways. `None` if its window has ended.
-    pub fn to_reading(&self, now: Timestamp) -> Option<RateReading> {
+    pub fn to_reading(&self, now: Monotonic) -> Option<RateReading> {
         let RateBudget { limit, remaining, .. } = self.answer;
         self.is_valid(now).then(|| RateReading { limit, remaining, window: self.validity, age: now.since(self.at) })
     }
@@ -85,7 +85,7 @@ impl RateLimitStatus {
     }
 
     /// Whether the rest of the budget is for clients.
-    pub fn is_low(&self, now: Timestamp) -> bool {
+    pub fn is_low(&self, now: Monotonic) -> bool {
         let limit = self.answer.limit.unwrap_or(0);
         self.is_valid(now)
             && (self.answer.remaining == 0
@@ -94,7 +94,7 @@ impl RateLimitStatus {
 
     /// How long a tag that was confirmed at `checked_at` counts as fresh, if its upstream's own validity is `validity`.
     /// The result is never shorter than `validity`. A reading from a window that has ended has no effect.
-    pub fn stretched(&self, validity: Duration, checked_at: Timestamp, now: Timestamp) -> Duration {
+    pub fn stretched(&self, validity: Duration, checked_at: Monotonic, now: Monotonic) -> Duration {
         if !self.is_valid(now) {
             return validity;
         }
@@ -124,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    const NOW: Timestamp = Timestamp(1_000_000_000);
+    const NOW: Monotonic = Monotonic(1_000_000_000);
     const HOUR: Duration = Duration::from_secs(3600);
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {

@@ -62,7 +62,7 @@ impl<'a> UpstreamRequest<'a> {
         let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
         let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
         let is_resume = self.kind == "blob_get" && self.headers.contains_key(RANGE);
-        let breaker_guard = client.breakers.admit(view, circuit, subject, is_resume, client.clock.now())?;
+        let breaker_guard = client.breakers.admit(view, circuit, subject, is_resume, client.clock.monotonic())?;
         // The token endpoint has a timeout of its own, because other requests may wait for the same token.
         let mut answer = self.deadline.limit(self.follow(client, view)).await.flatten();
         match &mut answer {
@@ -74,7 +74,7 @@ impl<'a> UpstreamRequest<'a> {
                 let deadline = self.deadline.clone();
                 response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
             }
-            answer => breaker_guard.finish(answer, client.clock.now()),
+            answer => breaker_guard.finish(answer, client.clock.monotonic()),
         }
         let outcome = match &answer {
             Ok(UpstreamAnswer::Here(_)) => "here",
@@ -109,7 +109,7 @@ impl<'a> UpstreamRequest<'a> {
             let response = client.send(view, hop, sent, deadline).await?;
             let (status, server) = (response.status, ReferredBy(response.remote));
             if is_own {
-                client.breakers.record_rate_budget(view, &response.headers, client.clock.now());
+                client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
             }
             if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
                 // A blob store may guess the type of a blob. Its size and digest are checked.

@@ -101,7 +101,7 @@ impl SignIn<'_> {
         token.cached_at.is_some_and(|at| match status {
             // Most images that get a 404 do not exist, so not each of them costs a token.
             StatusCode::NOT_FOUND => {
-                token.answers.is_hidden || self.client.clock.now().since(at) >= limits::NOT_HERE_TTL
+                token.answers.is_hidden || self.client.clock.monotonic().since(at) >= limits::NOT_HERE_TTL
             }
             _ => matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
         })

@@ -11,7 +11,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use roadstead_proto::domain::upstream::{CredentialId, Origin};
 use serde::Deserialize;
 use url::{Host, Url};
@@ -62,7 +62,7 @@ pub(super) struct Authorization {
     pub(super) header: HeaderValue,
     pub(super) answers: SentChallenge,
     /// When the token was issued, if it is from the cache.
-    pub(super) cached_at: Option<Timestamp>,
+    pub(super) cached_at: Option<Monotonic>,
 }
 
 impl Authorization {
@@ -179,7 +179,7 @@ impl UpstreamTokens {
             self.cache.remove(&key);
         }
         let cached = || {
-            let token = self.cache.last(&key).filter(|token| token.is_valid(self.clock.now()))?;
+            let token = self.cache.last(&key).filter(|token| token.is_valid(self.clock.monotonic()))?;
             Some(UpstreamAnswer::Here(Authorization { cached_at: Some(token.at), ..fresh(token.answer) }))
         };
         if let Some(token) = cached() {
@@ -327,6 +327,7 @@ mod tests {
     use roadstead_proto::clock::ManualClock;
     use roadstead_proto::domain::epoch::Epoch;
     use roadstead_proto::domain::registry::UpstreamId;
+    use roadstead_proto::domain::time::Timestamp;
     use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
 
     use super::*;

@@ -7,6 +7,7 @@ mod answer_table;
 mod audit;
 mod budget;
 mod ci;
+mod clocks;
 mod content_access;
 mod content_types;
 mod copies;

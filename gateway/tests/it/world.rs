@@ -40,6 +40,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use crate::answer::{Answer, blob, manifest, read};
+use crate::clocks::RightTime;
 use crate::docker_hub::RedirectToUpstream;
 use crate::lease_connection::LeaseConnection;
 
@@ -352,7 +353,7 @@ impl World {
             store,
             segments,
             regions: HashMap::new(),
-            exchange,
+            exchange: Arc::new(RightTime(exchange, Arc::clone(&self.clock))),
             identities: Arc::new(ReqwestExchange::new(&Transport::default().to_any_address()).unwrap()),
             clock: Arc::clone(&self.clock) as Arc<_>,
             keyring: Keyring::from_hex(&self.keys).unwrap(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 
 /// The start time of every run, in milliseconds since 1970.
 pub(crate) const BEGINNING_MS: i64 = 1_790_000_000_000;
@@ -26,5 +26,9 @@ impl Clock for SkewedClock {
         let elapsed = i64::try_from(elapsed).unwrap_or(i64::MAX);
         let now = BEGINNING_MS + elapsed + self.0.load(Ordering::Relaxed);
         Timestamp(u64::try_from(now).unwrap_or_default())
+    }
+
+    fn monotonic(&self) -> Monotonic {
+        Monotonic::START.after(turmoil::sim_elapsed().unwrap_or_default())
     }
 }

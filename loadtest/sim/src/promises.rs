@@ -24,7 +24,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::command::{Bootstrap, Command, PutToken};
 use roadstead_proto::domain::principal::{Role, TokenHash};
 use roadstead_proto::domain::registry::GroupId;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use roadstead_proto::domain::upstream::UpstreamUrl;
 use roadstead_proto::meta::MetaStore as _;
 use roadstead_proto::meta::memory::InMemoryMeta;
@@ -117,6 +117,10 @@ struct RuntimeClock(Instant);
 impl Clock for RuntimeClock {
     fn now(&self) -> Timestamp {
         Timestamp(BEGINNING_MS.unsigned_abs()).after(self.0.elapsed())
+    }
+
+    fn monotonic(&self) -> Monotonic {
+        Monotonic::START.after(self.0.elapsed())
     }
 }
 

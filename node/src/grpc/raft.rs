@@ -27,6 +27,10 @@ impl Service {
         let envelope = self.node.membership().name.check(envelope(&mut message)).map_err(misdirected)?;
         Ok((envelope, message))
     }
+
+    fn time(&self) -> u64 {
+        self.node.meta().clock.own_time().0
+    }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
@@ -62,21 +66,21 @@ impl Raft for Service {
         })?;
         self.node.membership().leadership.record_contact();
         let response = self.node.group().append_entries(rpc).await.map_err(stopped)?;
-        Ok(Response::new(wire::append_response(response)))
+        Ok(Response::new(pb::AppendResponse { time: Some(self.time()), ..wire::append_response(response) }))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let (_, message) = self.admit(request, |message| message.envelope.take())?;
         let rpc = wire::vote_request_from(message).map_err(decode_error)?;
         let response = self.node.group().vote(rpc).await.map_err(stopped)?;
-        Ok(Response::new(wire::vote_response(&response)))
+        Ok(Response::new(pb::VoteResponse { time: Some(self.time()), ..wire::vote_response(&response) }))
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let (_, message) = self.admit(request, |message| message.envelope.take())?;
         let rpc = wire::vote_request_from(message).map_err(decode_error)?;
         let response = self.node.group().pre_vote(rpc).await.map_err(stopped)?;
-        Ok(Response::new(wire::vote_response(&response)))
+        Ok(Response::new(pb::VoteResponse { time: Some(self.time()), ..wire::vote_response(&response) }))
     }
 
     async fn transfer_leader(

@@ -28,6 +28,7 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::rpc::{Dialer, ProcessRole};
 use roadstead_proto::wire::pb::raft::v1 as pb;
 use roadstead_proto::wire::pb::raft::v1::raft_client::RaftClient;
@@ -38,6 +39,7 @@ use super::codec::StoredValue;
 use super::snapshot::SnapshotFile;
 use super::{Snapshot, Types, Vote, wire};
 use crate::blocking::blocking;
+use crate::clock::ClusterClock;
 use crate::group_name::GroupName;
 
 /// Time limit for an append with entries. openraft's own limit is the heartbeat interval, which is shorter than an
@@ -59,6 +61,8 @@ pub(crate) struct Peers {
     node_id: u64,
     name: Arc<GroupName>,
     dialer: Dialer,
+    /// Receives the times of the other members.
+    clock: Arc<ClusterClock>,
     /// Set once raft has started.
     membership: Arc<OnceLock<MembershipWatch>>,
     /// Members whose last call failed. Only changes are logged.
@@ -66,8 +70,8 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(node_id: u64, name: Arc<GroupName>, dialer: Dialer) -> Self {
-        Self { node_id, name, dialer, membership: Arc::default(), unreachable: Arc::default() }
+    pub(crate) fn new(node_id: u64, name: Arc<GroupName>, dialer: Dialer, clock: Arc<ClusterClock>) -> Self {
+        Self { node_id, name, dialer, clock, membership: Arc::default(), unreachable: Arc::default() }
     }
 
     /// Sets the membership in which addresses are looked up from now on.
@@ -118,6 +122,13 @@ impl Peer {
 
     fn envelope(&self) -> pb::Envelope {
         self.peers.name.envelope(self.target)
+    }
+
+    /// Members of the previous version send no time.
+    fn record_time(&self, time: Option<u64>) {
+        if let Some(time) = time {
+            self.peers.clock.record(format!("node {}", self.target), Timestamp(time));
+        }
     }
 
     fn client(&self, address: &str) -> Result<RaftClient<Channel>, Unreachable<Types>> {
@@ -176,7 +187,9 @@ impl RaftNetworkV2<Types> for Peer {
         let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
         let request = wire::append_request(self.envelope(), &rpc);
         let call = |mut client: RaftClient<Channel>| async move { client.append(request).await };
-        decoded(wire::append_response_from(self.call(RPCTypes::AppendEntries, timeout, call).await?))
+        let response = self.call(RPCTypes::AppendEntries, timeout, call).await?;
+        self.record_time(response.time);
+        decoded(wire::append_response_from(response))
     }
 
     async fn vote(
@@ -186,7 +199,9 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = wire::vote_request(self.envelope(), &rpc);
         let call = |mut client: RaftClient<Channel>| async move { client.vote(request).await };
-        decoded(wire::vote_response_from(self.call(RPCTypes::Vote, option.hard_ttl(), call).await?))
+        let response = self.call(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        self.record_time(response.time);
+        decoded(wire::vote_response_from(response))
     }
 
     async fn pre_vote(
@@ -196,7 +211,9 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = wire::vote_request(self.envelope(), &rpc);
         let call = |mut client: RaftClient<Channel>| async move { client.pre_vote(request).await };
-        decoded(wire::vote_response_from(self.call(RPCTypes::Vote, option.hard_ttl(), call).await?))
+        let response = self.call(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        self.record_time(response.time);
+        decoded(wire::vote_response_from(response))
     }
 
     async fn transfer_leader(

@@ -55,7 +55,7 @@ pub(crate) fn append_response(answer: AppendEntriesResponse<Types>) -> pb::Appen
         AppendEntriesResponse::Conflict => Answer::Conflict(pb::Conflict {}),
         AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(vote.to_message()),
     };
-    pb::AppendResponse { answer: Some(answer) }
+    pb::AppendResponse { time: None, answer: Some(answer) }
 }
 
 pub(super) fn append_response_from(message: pb::AppendResponse) -> io::Result<AppendEntriesResponse<Types>> {
@@ -85,6 +85,7 @@ pub(crate) fn vote_request_from(message: pb::VoteRequest) -> io::Result<VoteRequ
 
 pub(crate) fn vote_response(answer: &VoteResponse<Types>) -> pb::VoteResponse {
     pb::VoteResponse {
+        time: None,
         vote: Some(answer.vote.to_message()),
         granted: answer.vote_granted,
         last_log: answer.last_log_id.map(|id| id.to_message()),

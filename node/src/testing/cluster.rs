@@ -109,7 +109,7 @@ impl Cluster {
         let medium = Arc::new(disk.clone());
         let components = Components { clock: Arc::clone(&self.clock), medium, ..Components::default() };
         let network = Network { from: id, wire: Arc::clone(&self.wire) };
-        let connect = |_| -> (Network, Box<dyn FnOnce(MembershipWatch) + Send>) { (network, Box::new(drop)) };
+        let connect = |_, _| -> (Network, Box<dyn FnOnce(MembershipWatch) + Send>) { (network, Box::new(drop)) };
         let node = Node::start_with(config, components, connect).await.expect("the member starts");
         if !self.name.is_empty() {
             node.membership().join(self.name.clone()).await.expect("the name of the group");

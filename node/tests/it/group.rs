@@ -1,11 +1,14 @@
 //! Three members over gRPC: forming a group, writing, losing and regaining members.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
 use roadstead_node::{Role, Timing};
+use roadstead_proto::clock::ManualClock;
 use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::MetaError;
+use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::meta::{MetaError, MetaStore as _};
 use roadstead_proto::wire::pb::admin::v1 as pb;
 
 use crate::net::{Net, others};
@@ -36,6 +39,23 @@ async fn a_write_reaches_every_member() {
         wait_for_tokens(&net, id, &names(0..10)).await;
         assert_eq!(net.node(id).cluster(), net.node(leader).cluster());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_clock_jumps_uses_the_time_of_the_others() {
+    const NOW: Timestamp = Timestamp(1_000_000);
+    let (mut net, clocks) = (Net::new(), [1, 2, 3].map(|id| (id, Arc::new(ManualClock::at(NOW)))));
+    net.clocks = clocks.iter().map(|(id, clock)| (*id, Arc::clone(clock) as _)).collect();
+    net.form(3).await;
+    let leader = net.leader(&[1, 2, 3]).await;
+    let (_, wrong) = clocks.iter().find(|(id, _)| *id == leader).expect("each member has a clock");
+    wrong.set(NOW.after(Duration::from_secs(300 * 24 * 3600)));
+    bootstrap(&net.meta(leader)).await;
+    let configuration = net.meta(leader).configuration(Consistency::Local).await.expect("the configuration");
+    assert_eq!(configuration.groups[0].created_at, NOW);
+    let status = net.admin(leader).status(pb::StatusRequest { local: false }).await.expect("a status").into_inner();
+    let reported: Vec<_> = status.fleet.expect("a leader").wrong_clocks.into_iter().map(|clock| clock.owner).collect();
+    assert_eq!(reported, [format!("node {leader}")]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

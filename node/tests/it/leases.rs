@@ -48,6 +48,18 @@ async fn a_session_without_keep_alives_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_session_ends_in_time_although_the_clock_is_set_back() {
+    let (world, clock) = world().await;
+    let silent = open(&world, "silent").await;
+    for _ in 0..3 {
+        assert_eq!(end_expired(&world).await, []);
+        clock.advance(SECOND);
+        clock.set(Timestamp(0));
+    }
+    assert_eq!(end_expired(&world).await, [silent]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_waits_a_full_session_timeout() {
     let (mut world, clock) = world().await;
     let session = open(&world, "gateway").await;

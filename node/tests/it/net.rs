@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use roadstead_node::testing::cluster::{TEST_TIMEOUT, timing};
 use roadstead_node::testing::power::Power;
 use roadstead_node::{Compaction, Components, Config, Formation, LocalMeta, Node, Timing};
+use roadstead_proto::clock::{Clock, SystemClock};
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::meta::MetaStore;
 use roadstead_proto::rpc::{Connect, Connection, Dialer, Identity, ProcessRole};
@@ -46,6 +47,8 @@ pub(crate) struct Net {
     members: BTreeMap<u64, Member>,
     pub(crate) timing: Timing,
     pub(crate) compaction: Compaction,
+    /// The clocks of members that do not use the system clock.
+    pub(crate) clocks: BTreeMap<u64, Arc<dyn Clock>>,
 }
 
 pub(crate) struct Member {
@@ -70,6 +73,7 @@ impl Net {
             members: BTreeMap::new(),
             timing: Timing { session_check: Duration::from_secs(3600), ..timing() },
             compaction: Compaction::default(),
+            clocks: BTreeMap::new(),
         }
     }
 
@@ -121,7 +125,7 @@ impl Net {
         let components = Components {
             medium: Arc::new(power.clone()),
             dialer: Dialer::new(Some(self.node_identity.clone())).with_connect(link),
-            ..Components::default()
+            clock: self.clocks.get(&id).cloned().unwrap_or_else(|| Arc::new(SystemClock)),
         };
         let node = Arc::new(Node::start(config, components).await.expect("the member starts"));
         let (stop, identity) = (CancellationToken::new(), self.node_identity.clone());

@@ -186,6 +186,9 @@ pub enum Command {
         group: GroupId,
         /// The token from [`Command::BeginCleanup`]; an older one is refused.
         run: FencingToken,
+        /// A time that other machines have confirmed. The age of entries is counted up to it at most. `None` from gateways of the
+        /// previous version.
+        confirmed: Option<Timestamp>,
     },
     /// Records the result of a cleanup. The next one is due one cadence later.
     EndCleanup(EndCleanup),
@@ -227,6 +230,9 @@ pub enum Command {
     },
     /// Removes the next entries that a purge, a change or a deletion of their upstream made void.
     DropVoid,
+    /// Replaces the next recorded times that lie in the future, because a clock was ahead. Refused unless the time of the proposal
+    /// agrees with this one, which other machines have confirmed.
+    RepairTimes(Timestamp),
     /// Records that a registry serves a tag that was fetched for another one. Does nothing unless the tag is recorded.
     RecordRoute(TagKey, Route),
     /// Adds to the access counts.

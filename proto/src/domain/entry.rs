@@ -161,12 +161,12 @@ pub enum Freshness {
 
 impl TagEntry {
     /// Freshness at `now`. A `validity` of zero means forever (management contract: `cache_validity_hours` 0). `stale_if_error`
-    /// counts from the end of the validity.
+    /// counts from the end of the validity. An entry from the future is stale.
     pub fn freshness(&self, now: Timestamp, validity: Duration, stale_if_error: Duration) -> Freshness {
-        let age = now.since(self.checked_at);
-        if validity.is_zero() || age < validity {
+        let age = now.age_of(self.checked_at);
+        if validity.is_zero() || age.is_some_and(|age| age < validity) {
             Freshness::Fresh
-        } else if age < validity.saturating_add(stale_if_error) {
+        } else if age.is_none_or(|age| age < validity.saturating_add(stale_if_error)) {
             Freshness::Stale
         } else {
             Freshness::Expired

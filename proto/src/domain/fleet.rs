@@ -9,7 +9,7 @@ use super::entry::ObjectKey;
 use super::epoch::Revision;
 use super::lease::{GatewayId, SessionId};
 use super::registry::{GroupId, RegionId};
-use super::time::Timestamp;
+use super::time::{Timestamp, WrongClock};
 use super::upstream::SourceId;
 
 /// What a gateway reports when it opens a session.
@@ -47,6 +47,8 @@ pub struct Report {
     pub read_objects: Vec<ObjectKey>,
     /// When its certificate for the cluster expires. `None` without TLS.
     pub certificate_expires_at: Option<Timestamp>,
+    /// What the clock of its machine shows. `None` from gateways of the previous version.
+    pub time: Option<Timestamp>,
 }
 
 /// The rate limits of a source for one group. They are kept by group, so that one group's pulls do not affect another's.
@@ -137,6 +139,12 @@ pub struct Fleet {
     pub gateways: Vec<FleetMember>,
     /// The most recent status of each source, over all gateways.
     pub circuits: Vec<SourceStatus>,
+    /// The time on which more than half of the nodes and gateways agree.
+    pub time: Option<Timestamp>,
+    /// The clocks that differ from it. Without such a time, those that differ from the leader's.
+    pub wrong_clocks: Vec<WrongClock>,
+    /// Whether the metadata has times that lie in the future.
+    pub has_future_times: bool,
 }
 
 /// Source status merged from several gateways: for each source and counted account, the latest reading and the longest pauses.

@@ -76,6 +76,11 @@ pub enum Outcome {
         /// Whether no void entry is left.
         is_complete: bool,
     },
+    /// `RepairTimes`.
+    TimesRepaired {
+        /// Whether no time in the future is left.
+        is_complete: bool,
+    },
     /// `OpenSession`.
     SessionOpened(SessionId),
     /// `Acquire`.

@@ -15,7 +15,7 @@ use super::time::Timestamp;
 /// The one row of `Table::Counters`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
-    /// The latest time of any proposal, so that time never goes backwards.
+    /// The latest time of any proposal, so that time goes backwards only by a repair.
     pub now: Timestamp,
     /// The last group id that was assigned.
     pub last_group: u64,
@@ -28,6 +28,15 @@ pub struct Counters {
     pub last_claim_rule: u64,
     /// When the configuration last changed.
     pub configuration: Revision,
+}
+
+/// The one row of `Table::TimeRepair`: the progress of a repair that is under way.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TimeRepair {
+    /// The id of the table that is being repaired. Those with lower ids are done.
+    pub table: u16,
+    /// Its last key that was examined.
+    pub after: Option<Vec<u8>>,
 }
 
 /// A row of `Table::Purges`.

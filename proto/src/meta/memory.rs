@@ -18,7 +18,7 @@ use crate::domain::outcome::{CompletionResult, Outcome};
 use crate::domain::query::{Consistency, Query, QueryResponse};
 use crate::domain::refusal::Refusal;
 use crate::domain::row::Session;
-use crate::domain::time::Timestamp;
+use crate::domain::time::Monotonic;
 use crate::state::rows::{Row, Rows, RowsError, RowsMut};
 use crate::state::table::Table;
 use crate::state::{query, read};
@@ -63,7 +63,7 @@ pub struct InMemoryMeta {
     clock: Arc<dyn Clock>,
     state: Mutex<(MemoryRows, Revision)>,
     feed: ChangeFeed,
-    reports: Mutex<BTreeMap<SessionId, (Timestamp, Report)>>,
+    reports: Mutex<BTreeMap<SessionId, (Monotonic, Report)>>,
     /// Notified after every command.
     applied: Notify,
     outage: std::sync::atomic::AtomicBool,
@@ -146,8 +146,9 @@ impl Leases for InMemoryMeta {
         if open.iter().all(|(id, _)| *id != session) {
             return Err(Refusal::NoSession.into());
         }
+        let has_future_times = self.with(|(rows, _)| read::has_future_times(rows, self.clock.now()))?;
         let mut reports = self.reports.lock().expect("no test panics while it holds the lock on `reports`");
-        let now = self.clock.now();
+        let now = self.clock.monotonic();
         reports.insert(session, (now, report.clone()));
         reports.retain(|session, _| open.iter().any(|(id, _)| id == session));
         let mut merged = MergedSources::default();
@@ -160,7 +161,7 @@ impl Leases for InMemoryMeta {
             session.member(id, report, last.map_or(Duration::ZERO, |(at, _)| now.since(*at)))
         };
         let gateways = open.into_iter().map(member).collect();
-        Ok(Fleet { gateways, circuits: merged.into_circuits() })
+        Ok(Fleet { gateways, circuits: merged.into_circuits(), has_future_times, ..Fleet::default() })
     }
 
     async fn close_session(&self, session: SessionId) -> Result<(), MetaError> {

@@ -181,10 +181,11 @@ pub(super) fn step(
     context: &mut Context<'_>,
     group: GroupId,
     run: FencingToken,
+    confirmed: Option<Timestamp>,
     is_preview: bool,
 ) -> Result<Outcome, ApplyError> {
-    let now = context.counters.now;
-    let mut cleanup = Cleanup { progress_at: now, ..running(context, group, run)? };
+    let mut cleanup = Cleanup { progress_at: context.counters.now, ..running(context, group, run)? };
+    let now = confirmed.map_or(context.counters.now, |confirmed| confirmed.min(context.counters.now));
     let (scope, keep) = match cleanup.keep {
         Some(keep) if is_preview => (CleanupScope::Policy(group), keep),
         Some(keep) => (CleanupScope::Quota(group), keep),

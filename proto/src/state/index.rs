@@ -96,6 +96,18 @@ pub(super) fn entry_removed(
     if is_started(context)? { remove(context, entry, position) } else { Ok(()) }
 }
 
+/// Moves the index row of an entry whose time of creation has changed.
+pub(super) fn move_row(
+    context: &mut Context<'_>,
+    entry: &EntryRef,
+    from: IndexPosition,
+    to: IndexPosition,
+) -> Result<(), ApplyError> {
+    let Some(row) = context.rows.get(Table::Indexed, &from.key(entry))? else { return Ok(()) };
+    context.rows.delete(Table::Indexed, &from.key(entry))?;
+    Ok(context.rows.put(Table::Indexed, &to.key(entry), &row)?)
+}
+
 /// Removes the index row of an entry of an earlier epoch.
 pub(super) fn remove_void(
     context: &mut Context<'_>,

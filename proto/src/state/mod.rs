@@ -27,6 +27,7 @@
 //! | `void_entries` | removes what a purge, or a change or deletion of an upstream, made void |
 //! | `entries` | record a download, a moved or deleted tag, content access; discard late results; purge one entry |
 //! | `daily` | count pulls by day: how many rows a group gets, what happens beyond that, when old rows are removed |
+//! | `time_repair` | replaces recorded times that lie in the future, after a clock was ahead |
 //! | [`read`] | reads of the rows; changes nothing |
 //! | `preview` | what a cleanup or an eviction would remove |
 //! | [`query`] | the answer to each query |
@@ -60,6 +61,7 @@ mod registries;
 pub mod rows;
 mod signing_keys;
 pub mod table;
+mod time_repair;
 mod tokens;
 mod upstreams;
 mod void_entries;
@@ -71,6 +73,7 @@ use crate::domain::outcome::{Applied, Change, Changed, Outcome};
 use crate::domain::refusal::Refusal;
 use crate::domain::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
 use crate::domain::row::Counters;
+use crate::domain::time::Timestamp;
 use crate::domain::upstream::Upstream;
 use crate::state::table::id_key;
 use rows::{RowsError, RowsMut, load, store};
@@ -80,6 +83,8 @@ use table::Table;
 struct Context<'a> {
     rows: &'a mut dyn RowsMut,
     revision: Revision,
+    /// The time of the proposal. Rows get `counters.now`, which may be later.
+    proposed_at: Timestamp,
     counters: Counters,
     changes: Vec<Change>,
     /// Size limits of the configuration.
@@ -141,8 +146,15 @@ impl From<Refusal> for ApplyError {
 pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) -> Result<Applied, RowsError> {
     let mut counters: Counters = load(rows, Table::Counters, table::COUNTERS_KEY)?.unwrap_or_default();
     counters.now = counters.now.max(proposal.at);
-    let mut context =
-        Context { rows, revision, counters, changes: Vec::new(), quota: None, may_open_shared_upstreams: true };
+    let mut context = Context {
+        rows,
+        revision,
+        proposed_at: proposal.at,
+        counters,
+        changes: Vec::new(),
+        quota: None,
+        may_open_shared_upstreams: true,
+    };
     let outcome = match dispatch(&mut context, &proposal.command) {
         Ok(outcome) => Ok(outcome),
         Err(ApplyError::Refused(refusal)) => Err(refusal),
@@ -200,7 +212,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::UpdateCleanupPolicy(update) => cleanup::update(context, update),
         Command::DeleteCleanupPolicy(group) => cleanup::delete(context, *group),
         Command::BeginCleanup { group, keep } => cleanup::begin(context, *group, *keep),
-        Command::DropUnused { group, run } => cleanup::step(context, *group, *run, false),
+        Command::DropUnused { group, run, confirmed } => cleanup::step(context, *group, *run, *confirmed, false),
         Command::EndCleanup(end) => cleanup::end(context, end),
         Command::OpenSession(registration) => leases::open_session(context, registration),
         Command::EndSessions(ids) => leases::end_sessions(context, ids),
@@ -217,6 +229,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         }
         Command::ForgetRetired { region, objects } => objects::forget(context, region, objects),
         Command::RecordRoute(key, route) => entries::record_route(context, key, route),
+        Command::RepairTimes(confirmed) => time_repair::step(context, *confirmed),
         Command::DropVoid => void_entries::drop_next(context),
         Command::RecordUsage { region, touches } => entries::record_usage(context, region.as_ref(), touches),
         Command::RecordDailyUsage(uses) => daily::record(context, uses),

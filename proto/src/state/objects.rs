@@ -214,7 +214,7 @@ pub(super) fn record_download(
 }
 
 /// Changes the last use of an object, and with it the position in the eviction order.
-fn move_to(
+pub(super) fn move_to(
     context: &mut Context<'_>,
     region: &RegionId,
     digest: &Digest,

@@ -30,7 +30,15 @@ pub(super) fn preview(rows: &dyn Rows, query: &PreviewQuery, revision: Revision)
     let revision = Revision(revision.0.saturating_add(1));
     let rows = &mut changed;
     let changes = Vec::new();
-    let mut context = Context { rows, revision, counters, changes, quota: None, may_open_shared_upstreams: false };
+    let mut context = Context {
+        rows,
+        revision,
+        proposed_at: query.at,
+        counters,
+        changes,
+        quota: None,
+        may_open_shared_upstreams: false,
+    };
     let is_complete = match run(&mut context, &query.deletion) {
         Ok(is_complete) => is_complete,
         // The group does not exist.
@@ -60,7 +68,7 @@ fn run(context: &mut Context<'_>, deletion: &Deletion) -> Result<bool, ApplyErro
     for _ in 0..PREVIEW_STEPS_MAX {
         let outcome = match (deletion, run) {
             (Deletion::Eviction(eviction), _) => eviction::evict(context, eviction)?,
-            (Deletion::Cleanup { .. }, Some((group, run))) => cleanup::step(context, group, run, true)?,
+            (Deletion::Cleanup { .. }, Some((group, run))) => cleanup::step(context, group, run, None, true)?,
             (Deletion::Cleanup { .. }, None) => return Ok(true),
         };
         if matches!(

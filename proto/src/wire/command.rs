@@ -127,7 +127,9 @@ fn command_to(command: &Command) -> pb::proposal::Command {
         Command::BeginCleanup { group, keep } => {
             Pb::BeginCleanup(pb::BeginCleanup { group: group.0, keep_seconds: keep.map(|keep| keep.as_secs()) })
         }
-        Command::DropUnused { group, run } => Pb::DropUnused(pb::DropUnused { group: group.0, run: run.0 }),
+        Command::DropUnused { group, run, confirmed } => {
+            Pb::DropUnused(pb::DropUnused { group: group.0, run: run.0, confirmed: confirmed.map(|at| at.0) })
+        }
         Command::EndCleanup(end) => Pb::EndCleanup(end.to_message()),
         Command::OpenSession(registration) => Pb::OpenSession(pb::OpenSession {
             gateway: registration.gateway.0.clone(),
@@ -174,6 +176,7 @@ fn command_to(command: &Command) -> pb::proposal::Command {
             let pb::TagQuery { registry, repository, tag } = key.to_message();
             Pb::RecordRoute(pb::RecordRoute { registry, repository, tag, route: Some(route.to_message()) })
         }
+        Command::RepairTimes(confirmed) => Pb::RepairTimes(pb::RepairTimes { confirmed: confirmed.0 }),
         Command::DropVoid => Pb::DropVoid(pb::DropVoid {}),
         Command::RecordUsage { region, touches } => Pb::RecordUsage(pb::RecordUsage {
             region: region.as_ref().map(|region| region.as_str().to_owned()).unwrap_or_default(),
@@ -273,7 +276,11 @@ fn command_from(command: pb::proposal::Command) -> Result<Command, DecodeError> 
         Pb::BeginCleanup(m) => {
             Command::BeginCleanup { group: GroupId(m.group), keep: m.keep_seconds.map(Duration::from_secs) }
         }
-        Pb::DropUnused(m) => Command::DropUnused { group: GroupId(m.group), run: FencingToken(m.run) },
+        Pb::DropUnused(m) => Command::DropUnused {
+            group: GroupId(m.group),
+            run: FencingToken(m.run),
+            confirmed: m.confirmed.map(Timestamp),
+        },
         Pb::EndCleanup(m) => Command::EndCleanup(EndCleanup::from_message(m)?),
         Pb::OpenSession(m) => Command::OpenSession(Registration {
             gateway: GatewayId(m.gateway),
@@ -312,6 +319,7 @@ fn command_from(command: pb::proposal::Command) -> Result<Command, DecodeError> 
             TagKey::from_message(pb::TagQuery { registry, repository, tag })?,
             Route::from_message(required(route, "RecordRoute", "route")?)?,
         ),
+        Pb::RepairTimes(m) => Command::RepairTimes(Timestamp(m.confirmed)),
         Pb::DropVoid(pb::DropVoid {}) => Command::DropVoid,
         Pb::RecordUsage(m) => Command::RecordUsage {
             region: if m.region.is_empty() { None } else { Some(region(&m.region, "RecordUsage")?) },

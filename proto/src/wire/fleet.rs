@@ -10,7 +10,7 @@ use crate::domain::epoch::Revision;
 use crate::domain::fleet::{Fleet, FleetMember, RateReading, Registration, Report, RetryAfter, SourceStatus};
 use crate::domain::lease::{GatewayId, SessionId};
 use crate::domain::registry::GroupId;
-use crate::domain::time::Timestamp;
+use crate::domain::time::{Timestamp, WrongClock};
 use crate::domain::upstream::{Base, SourceId};
 
 fn pause_to(pause: RetryAfter) -> pb::RetryAfter {
@@ -76,6 +76,7 @@ impl Record for Report {
             released: self.released.0,
             read_objects: self.read_objects.iter().map(|object| object::object_to(object, 0)).collect(),
             certificate_expires_at: self.certificate_expires_at.map(|at| at.0),
+            time: self.time.map(|at| at.0),
         }
     }
 
@@ -89,6 +90,7 @@ impl Record for Report {
             released: Revision(m.released),
             read_objects: m.read_objects.iter().map(object::object_from).collect::<Result<_, _>>()?,
             certificate_expires_at: m.certificate_expires_at.map(Timestamp),
+            time: m.time.map(Timestamp),
         })
     }
 }
@@ -130,16 +132,24 @@ impl Record for Fleet {
     type Message = pb::Fleet;
 
     fn to_message(&self) -> pb::Fleet {
+        let clock = |clock: &WrongClock| pb::WrongClock { owner: clock.owner.clone(), ahead_ms: clock.ahead_ms };
         pb::Fleet {
             gateways: self.gateways.iter().map(Record::to_message).collect(),
             circuits: self.circuits.iter().map(Record::to_message).collect(),
+            time: self.time.map(|at| at.0),
+            wrong_clocks: self.wrong_clocks.iter().map(clock).collect(),
+            has_future_times: self.has_future_times,
         }
     }
 
     fn from_message(m: pb::Fleet) -> Result<Self, DecodeError> {
+        let clock = |clock: pb::WrongClock| WrongClock { owner: clock.owner, ahead_ms: clock.ahead_ms };
         Ok(Self {
             gateways: m.gateways.into_iter().map(FleetMember::from_message).collect::<Result<_, _>>()?,
             circuits: m.circuits.into_iter().map(SourceStatus::from_message).collect::<Result<_, _>>()?,
+            time: m.time.map(Timestamp),
+            wrong_clocks: m.wrong_clocks.into_iter().map(clock).collect(),
+            has_future_times: m.has_future_times,
         })
     }
 }

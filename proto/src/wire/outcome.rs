@@ -138,6 +138,7 @@ impl Record for Result<Outcome, Refusal> {
             }
             Ok(Outcome::Linked { link, position }) => Pb::Linked(pb::Linked { link: link.0, position: *position }),
             Ok(Outcome::Evicted(evicted)) => Pb::Evicted(evicted.to_message()),
+            Ok(Outcome::TimesRepaired { is_complete }) => Pb::TimesRepaired(*is_complete),
             Ok(Outcome::VoidDropped { entries, is_complete }) => {
                 Pb::VoidDropped(pb::VoidDropped { entries: *entries, complete: *is_complete })
             }
@@ -175,6 +176,7 @@ impl Record for Result<Outcome, Refusal> {
             },
             Pb::Linked(m) => Outcome::Linked { link: LinkId(m.link), position: m.position },
             Pb::Evicted(m) => Outcome::Evicted(Evicted::from_message(m)?),
+            Pb::TimesRepaired(is_complete) => Outcome::TimesRepaired { is_complete },
             Pb::VoidDropped(m) => Outcome::VoidDropped { entries: m.entries, is_complete: m.complete },
             Pb::EntriesIndexed(m) => Outcome::EntriesIndexed { complete: m.complete },
             Pb::TokenCreated(id) => Outcome::TokenCreated(TokenId(id)),

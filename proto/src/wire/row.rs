@@ -6,7 +6,7 @@ use super::pb::meta::v1 as pb;
 use crate::domain::epoch::{Epoch, FencingToken, Revision};
 use crate::domain::lease::SessionId;
 use crate::domain::registry::{GroupId, RegionId};
-use crate::domain::row::{Counters, Delivery, EntryCount, Indexed, Indexing, Lease, Purge, Session};
+use crate::domain::row::{Counters, Delivery, EntryCount, Indexed, Indexing, Lease, Purge, Session, TimeRepair};
 use crate::domain::time::Timestamp;
 
 impl Record for Counters {
@@ -79,6 +79,19 @@ impl Record for EntryCount {
     fn from_message(m: pb::EntryCount) -> Result<Self, DecodeError> {
         let guests = m.guests.iter().map(|guest| (GroupId(guest.group), guest.weight)).collect();
         Ok(Self { epoch: Epoch(m.epoch), entries: m.entries, descriptors: m.descriptors, guests })
+    }
+}
+
+impl Record for TimeRepair {
+    type Message = pb::TimeRepair;
+
+    fn to_message(&self) -> pb::TimeRepair {
+        pb::TimeRepair { table: self.table.into(), after: self.after.clone() }
+    }
+
+    fn from_message(m: pb::TimeRepair) -> Result<Self, DecodeError> {
+        let table = u16::try_from(m.table).map_err(|_| DecodeError::field("TimeRepair", "table"))?;
+        Ok(Self { table, after: m.after })
     }
 }
 

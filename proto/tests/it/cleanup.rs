@@ -91,7 +91,7 @@ impl World {
 
     #[track_caller]
     fn step(&mut self, run: FencingToken) -> CleanupProgress {
-        self.cleanup_command(Command::DropUnused { group: GROUP, run })
+        self.cleanup_command(Command::DropUnused { group: GROUP, run, confirmed: None })
     }
 
     /// A whole run. Returns the number and the size of the removed entries.
@@ -126,7 +126,10 @@ fn a_group_has_at_most_one_policy() {
     ] {
         world.assert_refused(command, Refusal::NoCleanupPolicy(GROUP));
     }
-    world.assert_refused(Command::DropUnused { group: GROUP, run: FencingToken(1) }, Refusal::LeaseLost);
+    world.assert_refused(
+        Command::DropUnused { group: GROUP, run: FencingToken(1), confirmed: None },
+        Refusal::LeaseLost,
+    );
     world.assert_refused(end(FencingToken(1), None), Refusal::LeaseLost);
     world.propose(create(GROUP, CleanupSettings::default())).unwrap();
     let expected = CleanupPolicy {
@@ -233,7 +236,7 @@ fn another_gateway_continues_a_cleanup_whose_gateway_stopped() {
         (step_size, 8 * step_size),
         "the progress is kept"
     );
-    world.assert_refused(Command::DropUnused { group: GROUP, run: first }, Refusal::LeaseLost);
+    world.assert_refused(Command::DropUnused { group: GROUP, run: first, confirmed: None }, Refusal::LeaseLost);
     world.assert_refused(end(first, None), Refusal::LeaseLost);
     let progress = world.step(taken_over.run);
     assert_eq!((progress.deleted_entries, progress.is_complete), (step_size + 5, true));
@@ -255,7 +258,7 @@ fn entries_that_were_unused_for_too_long_are_removed() {
     let run = world.begin();
     // An earlier check would have found the entry unused. Only its state at the time of removal counts.
     world.touch(&used, 1);
-    let applied = world.apply(Command::DropUnused { group: GROUP, run });
+    let applied = world.apply(Command::DropUnused { group: GROUP, run, confirmed: None });
     let progress = CleanupProgress { run, deleted_entries: 3, deleted_bytes: 12 + 5, is_complete: true };
     assert_eq!(applied.outcome, Ok(Outcome::Cleaned(progress)), "a tag has no size of its own");
     assert_eq!(applied.changes.len(), 1, "gateways are notified once");
@@ -263,7 +266,11 @@ fn entries_that_were_unused_for_too_long_are_removed() {
     remaining.retain(|path| !path.contains("sha256"));
     assert_eq!(remaining, ["a/manifests/young", "a/manifests/used"]);
     assert_eq!(world.page(upstream, None, 1, 20).total, Some(4));
-    assert_eq!(world.apply(Command::DropUnused { group: GROUP, run }).changes, [], "nothing was removed");
+    assert_eq!(
+        world.apply(Command::DropUnused { group: GROUP, run, confirmed: None }).changes,
+        [],
+        "nothing was removed"
+    );
     world.propose(end(run, None)).unwrap();
 
     world.pull(&old, b"old manifest", ContentKind::Manifest);
@@ -378,12 +385,12 @@ fn a_run_uses_the_current_policy_and_ends_with_it() {
     world.propose(set_enabled(false)).unwrap();
     assert_eq!(world.policy().status(), CleanupStatus::Scheduled);
     world.propose(set_enabled(true)).unwrap();
-    world.assert_refused(Command::DropUnused { group: GROUP, run }, Refusal::LeaseLost);
+    world.assert_refused(Command::DropUnused { group: GROUP, run, confirmed: None }, Refusal::LeaseLost);
     world.advance(DAY);
     let run = world.begin();
     world.propose(Command::DeleteCleanupPolicy(GROUP)).unwrap();
     world.propose(Command::CreateCleanupPolicy { group: GROUP, settings: enabled() }).unwrap();
-    world.assert_refused(Command::DropUnused { group: GROUP, run }, Refusal::LeaseLost);
+    world.assert_refused(Command::DropUnused { group: GROUP, run, confirmed: None }, Refusal::LeaseLost);
 }
 
 #[test]
@@ -419,7 +426,7 @@ fn a_group_over_its_quota_is_cleaned_without_a_policy() {
     world.assert_refused(begin.clone(), Refusal::Changed);
     world.advance(limits::CLEANUP_SILENCE_MAX);
     let run = world.cleanup_command(begin).run;
-    world.assert_refused(Command::DropUnused { group: GROUP, run: stopped }, Refusal::LeaseLost);
+    world.assert_refused(Command::DropUnused { group: GROUP, run: stopped, confirmed: None }, Refusal::LeaseLost);
     let progress = world.step(run);
     assert_eq!((progress.deleted_entries, progress.is_complete), (1, true));
     world.propose(end(run, None)).unwrap();

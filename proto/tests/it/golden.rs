@@ -100,6 +100,7 @@ fn table_numbers() {
             (36, "object indexing"),
             (55, "group eviction order"),
             (56, "group usage"),
+            (67, "time repair"),
         ]
     );
     for table in Table::ALL {
@@ -517,6 +518,7 @@ fn commands_of_the_management_api() {
         (Command::IndexEntries, "ba0100"),
         (Command::IndexObjects, "ea0200"),
         (Command::DropVoid, "8a0300"),
+        (Command::RepairTimes(Timestamp(5)), "f203020805"),
         (
             Command::EvictObjects(EvictObjects {
                 region: RegionId::default_region(),
@@ -546,7 +548,7 @@ fn commands_of_the_management_api() {
         (Command::BeginCleanup { group: GroupId(1), keep: None }, "da01020801"),
         (end(0), "e20109080110021803220166"),
         (end(4), "e2010b0801100218032201662804"),
-        (Command::DropUnused { group: GroupId(1), run: FencingToken(4) }, "da020408011004"),
+        (Command::DropUnused { group: GroupId(1), run: FencingToken(4), confirmed: None }, "da020408011004"),
         (
             Command::CreateToken(token),
             "ea012b0a016e12200808080808080808080808080808080808080808080808080808080808080808180120022809",

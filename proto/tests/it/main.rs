@@ -14,4 +14,5 @@ mod quota;
 mod registries;
 mod replicas;
 mod rpc;
+mod time_repair;
 mod world;

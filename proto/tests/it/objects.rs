@@ -521,13 +521,29 @@ fn a_damaged_object_is_retired_although_it_is_live() {
 
 #[derive(Debug, Clone)]
 enum Step {
-    Pull { upstream: u64, repository: u8, content: u8 },
-    PullImage { upstream: u64, repository: u8, content: u8 },
-    Purge { upstream: u64, repository: u8, content: u8 },
+    Pull {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
+    PullImage {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
+    Purge {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
     PurgeUpstream(u64),
     MoveUpstream(u64, bool),
     DeleteUpstream(u64),
-    Use { upstream: u64, repository: u8, content: u8 },
+    Use {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
     Prefetching(bool),
     Evict(u64),
     Retire(u8, bool),
@@ -535,6 +551,8 @@ enum Step {
     IndexEntries,
     IndexObjects,
     DropVoid,
+    /// The clock is found to be an hour ahead.
+    RepairTimes,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -554,6 +572,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::IndexEntries),
         2 => Just(Step::IndexObjects),
         1 => Just(Step::DropVoid),
+        1 => Just(Step::RepairTimes),
     ]
 }
 
@@ -600,6 +619,10 @@ fn run(world: &mut World, step: Step) {
         Step::IndexEntries => drop(world.propose(Command::IndexEntries)),
         Step::IndexObjects => drop(world.propose(Command::IndexObjects)),
         Step::DropVoid => drop(world.propose(Command::DropVoid)),
+        Step::RepairTimes => {
+            world.now = Timestamp(world.now.0.saturating_sub(HOUR));
+            world.repair_times();
+        }
         Step::Pull { .. } | Step::PullImage { .. } => {}
     }
 }

@@ -133,6 +133,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => Just(Command::IndexEntries),
         1 => Just(Command::IndexObjects),
         1 => Just(Command::DropVoid),
+        1 => Just(Command::RepairTimes(Timestamp(0))),
         1 => (0u64..9).prop_map(|live_bytes| Command::EvictObjects(EvictObjects {
             region: RegionId::default_region(),
             live_bytes,
@@ -146,7 +147,7 @@ fn command() -> impl Strategy<Value = Command> {
             settings: CleanupSettings { enabled: true, ..CleanupSettings::default() },
         }),
         1 => Just(Command::BeginCleanup { group: GroupId(1), keep: None }),
-        1 => (1u64..60).prop_map(|run| Command::DropUnused { group: GroupId(1), run: FencingToken(run) }),
+        1 => (1u64..60).prop_map(|run| Command::DropUnused { group: GroupId(1), run: FencingToken(run), confirmed: None }),
         1 => (entry(), 0u32..3, 1u64..3).prop_map(|(entry, day, registry)| Command::RecordDailyUsage(vec![DailyUse {
             day: Day(day),
             registry: RegistryId(registry),

@@ -147,6 +147,16 @@ impl BlobStore for ObjectTier {
         self.inner.claim(owner).await
     }
 
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        if self.inner.local.is_some() {
+            return Ok(None);
+        }
+        self.probe().await?;
+        let probe = self.inner.store.head(&key::PROBE.into()).await;
+        let written_at = probe.map_err(|error| without_object(Operation::Probe, error))?.last_modified;
+        Ok(u64::try_from(written_at.timestamp_millis()).ok().map(Timestamp))
+    }
+
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         let Some(signer) = &self.inner.signer else { return Ok(None) };
         let signed = signer.signed_url(Method::GET, &key::object_path(key), ttl).await;

@@ -123,6 +123,10 @@ impl BlobStore for TieredStore {
         self.loader.slow.claim(owner).await
     }
 
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.loader.slow.time().await
+    }
+
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         self.loader.slow.presign(key, ttl).await
     }

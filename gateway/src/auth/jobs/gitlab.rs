@@ -12,7 +12,7 @@ use roadstead_proto::domain::identity::WebUrl;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::TokenHash;
 use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use serde::Deserialize;
 use tracing::info;
 use url::Url;
@@ -57,7 +57,7 @@ type JobTokenKey = (WebUrl, TokenHash);
 /// Verifies GitLab job tokens.
 pub(super) struct GitLabJobs {
     exchange: Arc<dyn HttpExchange>,
-    cache: Cache<JobTokenKey, (JobLookup, Timestamp)>,
+    cache: Cache<JobTokenKey, (JobLookup, Monotonic)>,
     lookups: SingleFlight<JobTokenKey, Result<JobLookup, ProviderError>>,
     /// Concurrent requests to GitLab, by client: invented tokens from some clients do not delay the jobs of others.
     limits: ConcurrencyLimits<ClientNetwork>,
@@ -79,7 +79,7 @@ impl GitLabJobs {
         token: &Secret,
         snapshot: &Snapshot,
         client: IpAddr,
-        now: Timestamp,
+        now: Monotonic,
     ) -> Result<Job, AuthError> {
         let instance = snapshot.gitlab.as_ref().ok_or(AuthError::Unknown)?;
         let job = self.look_up(&instance.url, token, client, now).await;
@@ -95,7 +95,7 @@ impl GitLabJobs {
         instance: &WebUrl,
         token: &Secret,
         client: IpAddr,
-        now: Timestamp,
+        now: Monotonic,
     ) -> Result<JobLookup, ProviderError> {
         let key = (instance.clone(), TokenHash::of(token.expose()));
         let cached = self.cache.get(&key);
@@ -136,7 +136,7 @@ impl GitLabJobs {
     }
 }
 
-fn is_fresh(job: &JobLookup, at: Timestamp, now: Timestamp) -> bool {
+fn is_fresh(job: &JobLookup, at: Monotonic, now: Monotonic) -> bool {
     let validity = if job.is_some() { JOB_VALIDITY } else { UNKNOWN_JOB_VALIDITY };
     now.since(at) < validity
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use roadstead_proto::domain::identity::{Jwks, ProviderSettings, WebUrl};
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use serde::Deserialize;
 use tracing::warn;
 use url::Url;
@@ -68,9 +68,9 @@ pub(super) struct ProviderKeys {
 
 #[derive(Default)]
 struct CachedKeys {
-    keys: Option<(Arc<KeySet>, Timestamp)>,
+    keys: Option<(Arc<KeySet>, Monotonic)>,
     /// Number of fetches, and the time of the last one.
-    fetches: (u64, Timestamp),
+    fetches: (u64, Monotonic),
     /// The error of the last fetch, if it failed.
     error: Option<ProviderError>,
 }
@@ -82,14 +82,14 @@ fn lock(cached: &Mutex<CachedKeys>) -> MutexGuard<'_, CachedKeys> {
 
 impl CachedKeys {
     /// The cached keys, unless they are too old to use, and whether a refresh is due.
-    fn usable(&self, now: Timestamp) -> Option<(&Arc<KeySet>, bool)> {
+    fn usable(&self, now: Monotonic) -> Option<(&Arc<KeySet>, bool)> {
         let (keys, fetched_at) = self.keys.as_ref()?;
         let age = now.since(*fetched_at);
         (age < PROVIDER_KEYS_STALE_IF_ERROR).then_some((keys, age >= PROVIDER_KEYS_VALIDITY))
     }
 
     /// Whether to fetch the keys now.
-    fn is_due(&self, required: KeyFreshness, now: Timestamp) -> bool {
+    fn is_due(&self, required: KeyFreshness, now: Monotonic) -> bool {
         let usable = self.usable(now);
         if required == KeyFreshness::Valid && usable.is_some_and(|(_, is_old)| !is_old) {
             return false;
@@ -101,7 +101,7 @@ impl CachedKeys {
     }
 
     /// The cached keys, or the reason why there are none.
-    fn outcome(&self, required: KeyFreshness, now: Timestamp) -> Result<Arc<KeySet>, KeysUnavailable> {
+    fn outcome(&self, required: KeyFreshness, now: Monotonic) -> Result<Arc<KeySet>, KeysUnavailable> {
         match (self.usable(now), &self.error) {
             // The last fetch failed, so it is unknown whether the provider has newer keys.
             (_, Some(error)) if required == KeyFreshness::Newer => Err(error.clone().into()),
@@ -124,7 +124,7 @@ impl ProviderKeys {
         &self,
         source: &KeySource,
         required: KeyFreshness,
-        now: Timestamp,
+        now: Monotonic,
     ) -> Result<Arc<KeySet>, KeysUnavailable> {
         let cached = self.cache.get_or_default(source);
         let (is_due, has_keys, count) = {
@@ -155,7 +155,7 @@ impl ProviderKeys {
     }
 }
 
-fn record(cached: &mut CachedKeys, source: &KeySource, fetched: Result<KeySet, ProviderError>, now: Timestamp) {
+fn record(cached: &mut CachedKeys, source: &KeySource, fetched: Result<KeySet, ProviderError>, now: Monotonic) {
     cached.fetches = (cached.fetches.0 + 1, now);
     match fetched {
         Ok(keys) => (cached.keys, cached.error) = (Some((Arc::new(keys), now)), None),

@@ -31,6 +31,7 @@ mod request;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::time::Timestamp;
@@ -47,6 +48,7 @@ use oidc::IdTokens;
 pub struct Jobs {
     id_tokens: IdTokens,
     gitlab: GitLabJobs,
+    clock: Arc<dyn Clock>,
 }
 
 impl std::fmt::Debug for Jobs {
@@ -59,8 +61,9 @@ impl Jobs {
     /// Sends requests to CI systems over `exchange`. The network policy for upstreams does not apply to it. CI systems
     /// are mostly on internal networks, which the creators of upstreams must not reach, but only admins configure CI
     /// systems. Their answers are never shown to clients.
-    pub fn new(exchange: Arc<dyn HttpExchange>) -> Self {
-        Self { id_tokens: IdTokens::new(Arc::clone(&exchange)), gitlab: GitLabJobs::new(exchange) }
+    pub fn new(exchange: Arc<dyn HttpExchange>, clock: Arc<dyn Clock>) -> Self {
+        let id_tokens = IdTokens::new(Arc::clone(&exchange), Arc::clone(&clock));
+        Self { id_tokens, gitlab: GitLabJobs::new(exchange), clock }
     }
 
     /// Returns the job that an ID token or a job token belongs to.
@@ -76,7 +79,7 @@ impl Jobs {
             return Err(AuthError::Unknown);
         }
         match kind {
-            CredentialKind::GitLabJob => self.gitlab.verify(secret, snapshot, client, now).await,
+            CredentialKind::GitLabJob => self.gitlab.verify(secret, snapshot, client, self.clock.monotonic()).await,
             CredentialKind::Jwt => self.id_tokens.verify(secret, snapshot, now).await,
             CredentialKind::Token => Err(AuthError::Unknown),
         }

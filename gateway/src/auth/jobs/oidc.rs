@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jsonwebtoken::{Algorithm, Header, Validation};
+use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::identity::IdentityProvider;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::secret::Secret;
@@ -26,6 +27,7 @@ use crate::upstream::HttpExchange;
 
 pub(super) struct IdTokens {
     keys: ProviderKeys,
+    clock: Arc<dyn Clock>,
 }
 
 /// Why a token is refused. The reason is logged and never sent to the client.
@@ -84,8 +86,8 @@ impl From<IdTokenError> for AuthError {
 }
 
 impl IdTokens {
-    pub(super) fn new(exchange: Arc<dyn HttpExchange>) -> Self {
-        Self { keys: ProviderKeys::new(exchange) }
+    pub(super) fn new(exchange: Arc<dyn HttpExchange>, clock: Arc<dyn Clock>) -> Self {
+        Self { keys: ProviderKeys::new(exchange), clock }
     }
 
     /// Returns the job that a token belongs to.
@@ -132,11 +134,16 @@ impl IdTokens {
         now: Timestamp,
     ) -> Result<Job, IdTokenError> {
         let source = KeySource::of(&provider.settings);
-        let keys = self.keys.of(&source, KeyFreshness::Valid, now).await.map_err(IdTokenError::NoKeys)?;
+        let keys =
+            self.keys.of(&source, KeyFreshness::Valid, self.clock.monotonic()).await.map_err(IdTokenError::NoKeys)?;
         let claims = match verified_claims(token, header, &keys) {
             // The provider may have published a new key.
             Err(IdTokenRefusal::Key) => {
-                let keys = self.keys.of(&source, KeyFreshness::Newer, now).await.map_err(IdTokenError::NoKeys)?;
+                let keys = self
+                    .keys
+                    .of(&source, KeyFreshness::Newer, self.clock.monotonic())
+                    .await
+                    .map_err(IdTokenError::NoKeys)?;
                 verified_claims(token, header, &keys)
             }
             result => result,

@@ -28,7 +28,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -75,7 +75,7 @@ pub struct Prefetcher {
     /// Cancelled when the process drains. No prefetch begins after that.
     stopped: CancellationToken,
     /// Why prefetching pauses, and until when.
-    troubles: Mutex<HashMap<PrefetchPause, Timestamp>>,
+    troubles: Mutex<HashMap<PrefetchPause, Monotonic>>,
     /// Prefetched blobs that no client has requested yet.
     unused: Cache<Digest, ()>,
 }
@@ -85,7 +85,7 @@ struct QueuedBlob {
     permit: Permit,
     view: Arc<UpstreamView>,
     blob: PlannedBlob,
-    since: Timestamp,
+    since: Monotonic,
 }
 
 /// Why prefetching pauses.
@@ -139,7 +139,7 @@ impl Prefetcher {
     /// not fit into the queue are dropped.
     pub fn manifest_served(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &[u8]) {
         let Some(view) = permit.registry().upstream(upstream) else { return };
-        let (permit, since) = (permit.at(view), self.clock.now());
+        let (permit, since) = (permit.at(view), self.clock.monotonic());
         for blob in plan::plan(manifest) {
             let Some(place) = self.queue.try_take(&view.upstream.group) else {
                 self.count("full");
@@ -184,7 +184,7 @@ impl Prefetcher {
 
     async fn prefetch(&self, queued: &QueuedBlob) -> &'static str {
         let QueuedBlob { permit, view, blob, since } = queued;
-        let now = self.clock.now();
+        let now = self.clock.monotonic();
         if now.since(*since) > PREFETCH_WAIT_MAX {
             return "late";
         }
@@ -237,17 +237,17 @@ impl Prefetcher {
         }
     }
 
-    fn troubles(&self) -> MutexGuard<'_, HashMap<PrefetchPause, Timestamp>> {
+    fn troubles(&self) -> MutexGuard<'_, HashMap<PrefetchPause, Monotonic>> {
         // A poisoned lock stays usable: every critical section only inserts or removes.
         self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_in_the_way(&self, trouble: PrefetchPause, now: Timestamp) -> bool {
+    fn is_in_the_way(&self, trouble: PrefetchPause, now: Monotonic) -> bool {
         self.troubles().get(&trouble).is_some_and(|until| now < *until)
     }
 
     fn avoid(&self, trouble: PrefetchPause, pause: Duration) {
-        let now = self.clock.now();
+        let now = self.clock.monotonic();
         let mut troubles = self.troubles();
         troubles.retain(|_, until| now < *until);
         troubles.insert(trouble, now.after(pause));

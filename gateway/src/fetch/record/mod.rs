@@ -27,7 +27,7 @@ use roadstead_proto::domain::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::domain::lease::{Completion, LeaseKey, TagVerdict};
 use roadstead_proto::domain::outcome::CompletionResult;
 use roadstead_proto::domain::registry::GroupId;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::staged::Staged;
 use tokio::sync::Semaphore;
@@ -60,7 +60,7 @@ const MOVED_TAG_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct UnstoredManifest {
     pub(super) content: DeliveredContent,
     pub(super) bytes: Bytes,
-    pub(super) tag: Option<(TagVerdict, Timestamp)>,
+    pub(super) tag: Option<(TagVerdict, Monotonic)>,
 }
 
 /// Stores content, and records it now or later.
@@ -144,7 +144,7 @@ impl Recorder {
         &self,
         lease: HeldLease,
         content: DeliveredContent,
-        tag: Option<(TagVerdict, Timestamp)>,
+        tag: Option<(TagVerdict, Monotonic)>,
     ) -> Option<AccessibleContent> {
         let access = content.access(self.clock.now());
         let (object, region, key) = (content.object, self.session.region().clone(), lease.key().cloned());
@@ -179,7 +179,7 @@ impl Recorder {
         &self,
         key: LeaseKey,
         content: DeliveredContent,
-        tag: Option<(TagVerdict, Timestamp)>,
+        tag: Option<(TagVerdict, Monotonic)>,
     ) -> AccessibleContent {
         let now = self.clock.now();
         let location = BlobLocation { key: content.object, size: content.size, stored_at: now };
@@ -311,7 +311,7 @@ impl Recorder {
             began: lease.as_ref().map_or(reached, |lease| Revision(lease.token.0)),
             content: None,
             _held: None,
-            tag: Some((verdict.clone(), self.clock.now())),
+            tag: Some((verdict.clone(), self.clock.monotonic())),
             _unrecorded: self.metrics.unrecorded(),
         };
         let Some(lease) = lease else { return self.pending.push(record) };

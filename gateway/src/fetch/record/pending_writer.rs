@@ -130,7 +130,7 @@ impl PendingWriter {
         let unreadable = record.content.as_ref().and_then(|content| content.unreadable);
         match self.session.acquire(key, entry, epoch, unreadable).await {
             Ok(LeaseResponse::Held(lease)) => {
-                let completion = record.completion(self.clock.now(), self.session.region());
+                let completion = record.completion(self.clock.monotonic(), self.session.region());
                 match lease.complete(|key, token| Completion { key, token, ..completion }).await {
                     Ok(CompletionResult::Live(location)) => {
                         self.forget_unless(object, location.map(|location| location.key));

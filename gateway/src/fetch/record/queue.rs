@@ -6,7 +6,7 @@ use roadstead_proto::domain::entry::EntryRef;
 use roadstead_proto::domain::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::domain::lease::{Completion, LeaseKey, TagVerdict};
 use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::Monotonic;
 
 use super::content::DeliveredContent;
 use crate::metrics::GaugeGuard;
@@ -27,7 +27,7 @@ pub(super) struct PendingRecord {
     /// Keeps the content from being deleted as an object that nothing refers to.
     pub(super) _held: Option<StoredRead>,
     /// The upstream's answer for the tag, and its time.
-    pub(super) tag: Option<(TagVerdict, Timestamp)>,
+    pub(super) tag: Option<(TagVerdict, Monotonic)>,
     /// Counts the result as unrecorded until dropped.
     pub(super) _unrecorded: GaugeGuard,
 }
@@ -106,7 +106,7 @@ impl PendingQueue {
 
 impl PendingRecord {
     /// The completion to record. The caller replaces key and token by those of the lease.
-    pub(super) fn completion(&self, now: Timestamp, region: &RegionId) -> Completion {
+    pub(super) fn completion(&self, now: Monotonic, region: &RegionId) -> Completion {
         let tag = self.tag.clone().map(|(verdict, answered_at)| match verdict {
             TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, group, .. } => TagVerdict::Names {
                 digest,

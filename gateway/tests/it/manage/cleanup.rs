@@ -220,7 +220,7 @@ async fn another_gateway_continues_an_interrupted_cleanup() {
     office.world.restart().await;
     assert_eq!(after_a_run(&office).await["last_run_deleted_entries_count"], 4);
     let Outcome::Cleaned(CleanupProgress { run, .. }) = begun else { panic!("progress, and not {begun:?}") };
-    let late = office.world.meta.propose(Command::DropUnused { group: GroupId(1), run }).await;
+    let late = office.world.meta.propose(Command::DropUnused { group: GroupId(1), run, confirmed: None }).await;
     assert_eq!(late, Err(MetaError::Refused(Refusal::LeaseLost)));
 }
 

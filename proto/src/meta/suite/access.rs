@@ -136,7 +136,7 @@ pub(super) async fn a_cleanup_begins_when_it_is_due_and_requires_its_token<S: Me
     let early = store.propose(Command::BeginCleanup { group: GROUP, keep: None }).await;
     assert_eq!(early, Err(MetaError::Refused(Refusal::Changed)));
     let run = FencingToken(1);
-    let step = store.propose(Command::DropUnused { group: GROUP, run }).await;
+    let step = store.propose(Command::DropUnused { group: GROUP, run, confirmed: None }).await;
     assert_eq!(step, Err(MetaError::Refused(Refusal::LeaseLost)));
     let end = EndCleanup { group: GROUP, run, deleted_entries: 1, deleted_bytes: 2, failure: None };
     assert_eq!(store.propose(Command::EndCleanup(end)).await, Err(MetaError::Refused(Refusal::LeaseLost)));

@@ -19,10 +19,10 @@ mod single;
 pub use daily::daily_usage;
 pub use entries::{entries, entry, entry_counts};
 pub use objects::{objects, storage, unknown_objects};
-pub use single::counters;
 use single::upstream;
 pub use single::usage;
 pub(super) use single::{content_access, delivered, location, locations};
+pub use single::{counters, has_future_times};
 
 use super::rows::{Rows, RowsError, load, load_all};
 use super::table::{self, Table, id_key};

@@ -5,6 +5,7 @@ use crate::domain::entry::{BlobLocation, ContentAccess, EntryRef, Usage};
 use crate::domain::image::RepositoryName;
 use crate::domain::registry::{RegionId, UpstreamId};
 use crate::domain::row::{Counters, Delivery};
+use crate::domain::time::{SERVER_CLOCK_TOLERANCE, Timestamp};
 use crate::domain::upstream::{Base, Upstream};
 use crate::state::rows::{Rows, RowsError, load};
 use crate::state::table::{self, Table, id_key};
@@ -15,6 +16,12 @@ const REGIONS_MAX: usize = 64;
 
 pub fn counters(rows: &dyn Rows) -> Result<Counters, RowsError> {
     Ok(load(rows, Table::Counters, table::COUNTERS_KEY)?.unwrap_or_default())
+}
+
+/// Whether rows have times that are later than `now`, so that they need a repair.
+pub fn has_future_times(rows: &dyn Rows, now: Timestamp) -> Result<bool, RowsError> {
+    let is_under_way = rows.get(Table::TimeRepair, table::TIME_REPAIR_KEY)?.is_some();
+    Ok(is_under_way || counters(rows)?.now.since(now) > SERVER_CLOCK_TOLERANCE)
 }
 
 pub(in crate::state) fn upstream(rows: &(impl Rows + ?Sized), id: UpstreamId) -> Result<Option<Upstream>, RowsError> {

@@ -24,6 +24,9 @@ pub const INDEXING_KEY: &[u8] = &[];
 /// The key of the one row of `Table::ObjectIndexing`.
 pub const OBJECT_INDEXING_KEY: &[u8] = &[];
 
+/// The key of the one row of `Table::TimeRepair`.
+pub const TIME_REPAIR_KEY: &[u8] = &[];
+
 /// The key of a row that is identified by its id.
 pub fn id_key(id: u64) -> [u8; 8] {
     id.to_be_bytes()

@@ -40,6 +40,7 @@
 //! | 36 | object indexing | empty | `ObjectIndexing` | steps of the object index |
 //! | 55 | group eviction order | region, group, unread or read, last use, manifest or blob, digest | empty | the same as objects |
 //! | 56 | group usage | region, group | `GroupUsage` | the same as objects |
+//! | 67 | time repair | empty | `TimeRepair` | steps of a repair |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
@@ -94,11 +95,12 @@ pub enum Table {
     ObjectIndexing = 36,
     GroupEvictionOrder = 55,
     GroupUsage = 56,
+    TimeRepair = 67,
 }
 
 impl Table {
     /// Every table, ordered by id.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 39] = [
         Self::Counters,
         Self::Groups,
         Self::Registries,
@@ -137,6 +139,7 @@ impl Table {
         Self::ObjectIndexing,
         Self::GroupEvictionOrder,
         Self::GroupUsage,
+        Self::TimeRepair,
     ];
 
     /// The number that is stored on disk.
@@ -190,6 +193,7 @@ impl Table {
             Self::ObjectIndexing => "object indexing",
             Self::GroupEvictionOrder => "group eviction order",
             Self::GroupUsage => "group usage",
+            Self::TimeRepair => "time repair",
         }
     }
 }

@@ -2,7 +2,7 @@
 /// The one row of table `counters`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counters {
-    /// the latest time of any command; it never decreases
+    /// the latest time of any command; only RepairTimes decreases it
     #[prost(uint64, tag = "1")]
     pub now: u64,
     #[prost(uint64, tag = "2")]
@@ -537,6 +537,16 @@ pub mod indexing {
         }
     }
 }
+/// The one row of table `time repair`, while a repair is under way.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimeRepair {
+    /// the id of the table that is being repaired
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    /// its last key that was examined
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
 /// An object that a location names. The key contains digest and region.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredObject {
@@ -845,7 +855,7 @@ pub struct Proposal {
     pub open_shared_upstreams: ::core::option::Option<bool>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50, 51"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50, 51, 62"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -952,6 +962,8 @@ pub mod proposal {
         CreateSharedLink(super::CreateLink),
         #[prost(message, tag = "51")]
         RecordRoute(super::RecordRoute),
+        #[prost(message, tag = "62")]
+        RepairTimes(super::RepairTimes),
     }
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
@@ -1315,6 +1327,9 @@ pub struct DropUnused {
     /// fencing token
     #[prost(uint64, tag = "2")]
     pub run: u64,
+    /// a time that other machines have confirmed; absent: the time of the command counts
+    #[prost(uint64, optional, tag = "3")]
+    pub confirmed: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSession {
@@ -1581,6 +1596,13 @@ pub struct ForgetRetired {
 /// Removes the next entries that a purge, a change or a deletion of their upstream made void.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropVoid {}
+/// Replaces the next recorded times that lie in the future.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepairTimes {
+    /// the current time, as other machines have confirmed it
+    #[prost(uint64, tag = "1")]
+    pub confirmed: u64,
+}
 /// Records that a registry serves a tag that was fetched for another one.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecordRoute {
@@ -2120,7 +2142,7 @@ pub struct ConfigurationChanged {}
 pub struct Outcome {
     #[prost(
         oneof = "outcome::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 28"
     )]
     pub outcome: ::core::option::Option<outcome::Outcome>,
 }
@@ -2162,6 +2184,9 @@ pub mod outcome {
         Evicted(super::Evicted),
         #[prost(message, tag = "17")]
         VoidDropped(super::VoidDropped),
+        /// whether the repair is complete
+        #[prost(bool, tag = "28")]
+        TimesRepaired(bool),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2430,6 +2455,9 @@ pub struct Report {
     /// milliseconds since 1970; absent without TLS
     #[prost(uint64, optional, tag = "7")]
     pub certificate_expires_at: ::core::option::Option<u64>,
+    /// what the clock of its machine shows
+    #[prost(uint64, optional, tag = "18")]
+    pub time: ::core::option::Option<u64>,
 }
 /// The rate limits of a source for one group. Durations instead of points in time, because clocks differ.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2485,6 +2513,22 @@ pub struct Fleet {
     pub gateways: ::prost::alloc::vec::Vec<FleetMember>,
     #[prost(message, repeated, tag = "2")]
     pub circuits: ::prost::alloc::vec::Vec<SourceStatus>,
+    /// the time on which most nodes and gateways agree
+    #[prost(uint64, optional, tag = "13")]
+    pub time: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "14")]
+    pub wrong_clocks: ::prost::alloc::vec::Vec<WrongClock>,
+    /// whether rows have times that lie in the future
+    #[prost(bool, tag = "15")]
+    pub has_future_times: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WrongClock {
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// negative if it is behind
+    #[prost(sint64, tag = "2")]
+    pub ahead_ms: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FleetMember {

@@ -23,6 +23,9 @@ pub struct AppendRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
+    /// what the clock of the called member shows
+    #[prost(uint64, optional, tag = "15")]
+    pub time: ::core::option::Option<u64>,
     #[prost(oneof = "append_response::Answer", tags = "1, 2, 3, 4")]
     pub answer: ::core::option::Option<append_response::Answer>,
 }
@@ -72,6 +75,9 @@ pub struct VoteResponse {
     pub granted: bool,
     #[prost(message, optional, tag = "3")]
     pub last_log: ::core::option::Option<LogId>,
+    /// what the clock of the called member shows
+    #[prost(uint64, optional, tag = "15")]
+    pub time: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderRequest {

@@ -236,7 +236,8 @@ proptest! {
             report: delivered.then_some(report),
             last_report_ago: Duration::from_millis(a),
         };
-        assert_round_trip(&Fleet { gateways: vec![member], circuits });
+        let wrong_clocks = vec![crate::domain::time::WrongClock { owner: "node 2".to_owned(), ahead_ms: -7 }];
+        assert_round_trip(&Fleet { gateways: vec![member], circuits, time: Some(Timestamp(5)), wrong_clocks, has_future_times: true });
     }
 
     #[test]

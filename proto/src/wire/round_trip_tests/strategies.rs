@@ -350,8 +350,11 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
             Command::EndCleanup(EndCleanup { group, run, deleted_entries, deleted_bytes, failure })
         },
     );
-    let step = any::<(u64, u64)>()
-        .prop_map(|(group, run)| Command::DropUnused { group: GroupId(group), run: FencingToken(run) });
+    let step = any::<(u64, u64)>().prop_map(|(group, run)| Command::DropUnused {
+        group: GroupId(group),
+        run: FencingToken(run),
+        confirmed: (run % 2 == 0).then_some(Timestamp(run / 2)),
+    });
     let numbered = (any::<u64>(), 0u8..6).prop_map(|(id, kind)| match kind {
         0 => Command::RevokeToken(TokenId(id)),
         1 => Command::RetireSigningKey(SigningKeyId(id)),
@@ -500,6 +503,7 @@ fn object_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         Just(Command::IndexObjects),
         Just(Command::DropVoid),
+        any::<u64>().prop_map(|at| Command::RepairTimes(Timestamp(at))),
         (any::<u64>(), protected).prop_map(move |(live_bytes, protected)| Command::EvictObjects(EvictObjects {
             region: region(),
             live_bytes,
@@ -569,6 +573,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
         Just(Outcome::Done),
         created,
         any::<bool>().prop_map(|complete| Outcome::EntriesIndexed { complete }),
+        any::<bool>().prop_map(|is_complete| Outcome::TimesRepaired { is_complete }),
         any::<(u64, bool)>().prop_map(|(entries, is_complete)| Outcome::VoidDropped { entries, is_complete }),
         any::<(u64, u64, bool)>().prop_map(|(objects, bytes, is_complete)| Outcome::Evicted(Evicted {
             objects,
@@ -642,6 +647,7 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
 pub(super) fn report() -> impl Strategy<Value = Report> {
     (any::<bool>(), any::<(u64, u64)>(), vec(source_status(), 0..3)).prop_map(
         |(draining, (fills, requests), circuits)| Report {
+            time: draining.then_some(Timestamp(requests)),
             draining,
             fills,
             requests,
