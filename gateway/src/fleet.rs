@@ -1,5 +1,5 @@
 //! Reports that gateways exchange with each keep-alive, through the raft leader: their load, the circuit breaker
-//! state of upstreams, and the sign-ins that worked.
+//! state of upstreams, the sign-ins that worked, and images that upstreams have deleted.
 //!
 //! No pull waits for these reports. Without them, each gateway relies on its own observations.
 
@@ -16,6 +16,7 @@ use roadstead_proto::rpc::Identity;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::GatewayClock;
+use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
 use crate::upstream::UpstreamClient;
 
@@ -29,6 +30,7 @@ const BREAKER_STAGGER_SPREAD: Duration = Duration::from_secs(3);
 pub struct FleetReporter {
     /// The circuit breakers of upstreams.
     pub client: Arc<UpstreamClient>,
+    pub metadata: Arc<MetadataCache>,
     /// The current load.
     pub metrics: Metrics,
     pub clock: Arc<GatewayClock>,
@@ -60,6 +62,7 @@ impl FleetReporter {
             released,
             read_objects,
             certificate_expires_at: self.identity.as_ref().map(Identity::expires_at),
+            deleted_content: self.metadata.failures.deleted_content(),
             time: Some(self.clock.own_time()),
         };
         (report, at)
@@ -69,6 +72,10 @@ impl FleetReporter {
     pub(crate) fn apply_response(&self, fleet: &Fleet, reported_at: Monotonic) {
         self.clock.follow_cluster(fleet.time, reported_at);
         self.client.apply_source_statuses(&fleet.circuits, reported_at);
+        let reports = fleet.gateways.iter().filter_map(|member| member.report.as_ref());
+        reports
+            .flat_map(|report| &report.deleted_content)
+            .for_each(|content| self.metadata.failures.image_deleted(content));
         self.metrics.fleet(Some(fleet.gateways.len()));
     }
 

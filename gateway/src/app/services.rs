@@ -210,6 +210,7 @@ impl Services {
             Arc::clone(&clock_check),
         ));
         let fleet_reporter = Arc::new(FleetReporter {
+            metadata: Arc::clone(&metadata_cache),
             client: Arc::clone(&client),
             metrics: metrics.clone(),
             clock: Arc::clone(&gateway_clock),

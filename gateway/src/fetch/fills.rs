@@ -76,7 +76,7 @@ struct FillGuard {
 
 impl Drop for FillGuard {
     fn drop(&mut self) {
-        if self.fill.has_no_bytes() {
+        if self.fill.has_no_bytes() && !self.fill.is_refused() {
             self.fills.metadata.failures.download_failed(self.fill.target().entry());
         }
         self.fills.remove(&self.fill);

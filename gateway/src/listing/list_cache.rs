@@ -74,6 +74,11 @@ where
         }
     }
 
+    /// Forgets the answer of an upstream that a later one has put in doubt.
+    pub(super) fn forget_list(&self, permit: &Permit, view: &UpstreamView, subject: S) {
+        self.cached.remove(&(view.upstream.id, view.upstream.epoch, permit.repository().clone(), subject));
+    }
+
     /// The list of one upstream. `request` fetches it if no fresh one is cached.
     pub(super) async fn of<F>(
         &self,

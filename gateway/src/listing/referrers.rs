@@ -142,7 +142,11 @@ impl Lister {
                 Ok((vec![resolved.manifest.bytes], status.or(resolved.status)))
             }
             Ok(_) | Err(FetchError::NotFound | FetchError::Withdrawn { .. }) => Ok((Vec::new(), status)),
-            Err(error) => Err(error),
+            Err(error) => {
+                // The page that stood for a missing referrers API may have had the same cause.
+                self.referrers.forget_list(permit, view, subject);
+                Err(error)
+            }
         }
     }
 }

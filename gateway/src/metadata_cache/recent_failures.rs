@@ -1,7 +1,7 @@
 //! Recent responses of upstreams without content: "not here" and faults.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
@@ -15,11 +15,16 @@ use roadstead_proto::domain::upstream::CredentialId;
 
 use crate::cache::Cache;
 use crate::meta::snapshot::UpstreamView;
-use crate::remembered::Remembered;
+use crate::remembered::{Remembered, Timed};
 use crate::upstream::error::{UpstreamFault, UpstreamMiss};
 
 /// How long other upstreams are asked first for a blob whose download has failed: longer than clients retry.
 const FAILED_DOWNLOAD_TTL: Duration = Duration::from_secs(10 * 60);
+
+/// How long a deleted image is reported: longer than a change of the raft leader takes.
+const DELETION_REPORTED_FOR: Duration = Duration::from_secs(5);
+/// Most repositories with deleted images in one report.
+const REPORTED_DELETIONS_MAX: usize = 16;
 
 /// A request for a manifest or blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -43,7 +48,9 @@ type Failure = Result<UpstreamMiss, UpstreamFault>;
 pub struct RecentFailures {
     pub(super) entries: Remembered<RequestKey, ((Epoch, CredentialId), Failure)>,
     /// When an upstream last did not have content that a manifest of this repository names.
-    deleted_images: Cache<(UpstreamId, Epoch, RepositoryName), Timestamp>,
+    deleted_images: Cache<(UpstreamId, RepositoryName), Timestamp>,
+    /// The content that this gateway has recently found missing in this way. The other gateways learn of it.
+    reported: Mutex<Vec<Timed<EntryRef>>>,
     /// Whether there are any. Nearly always false, so that warm pulls need no lookup.
     has_deleted_images: AtomicBool,
     downloads: Remembered<EntryRef, Monotonic>,
@@ -60,6 +67,7 @@ impl RecentFailures {
         Self {
             entries: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             deleted_images: Cache::new(limits::TOKENS_IN_MEMORY),
+            reported: Mutex::default(),
             has_deleted_images: AtomicBool::new(false),
             downloads: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             clock,
@@ -87,15 +95,38 @@ impl RecentFailures {
         if !self.has_deleted_images.load(Ordering::Relaxed) {
             return None;
         }
-        self.deleted_images.get(&(view.upstream.id, view.upstream.epoch, repository.clone()))
+        self.deleted_images.get(&(view.upstream.id, repository.clone()))
+    }
+
+    /// Notes that an upstream no longer has content that one of its manifests names.
+    pub fn image_deleted(&self, content: &EntryRef) {
+        self.deleted_images.insert((content.upstream, content.repository.clone()), self.clock.now());
+        self.has_deleted_images.store(true, Ordering::Relaxed);
+    }
+
+    /// Such content that this gateway has found recently, for the other gateways.
+    pub fn deleted_content(&self) -> Vec<EntryRef> {
+        let (mut reported, now) =
+            (self.reported.lock().unwrap_or_else(PoisonError::into_inner), self.clock.monotonic());
+        reported.retain(|content| content.is_valid(now));
+        reported.iter().map(|content| content.answer.clone()).collect()
+    }
+
+    fn report_deletion(&self, content: &EntryRef) {
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.retain(|known| {
+            (known.answer.upstream, &known.answer.repository) != (content.upstream, &content.repository)
+        });
+        reported
+            .insert(0, Timed { answer: content.clone(), at: self.clock.monotonic(), validity: DELETION_REPORTED_FOR });
+        reported.truncate(REPORTED_DELETIONS_MAX);
     }
 
     /// Remembers a response that has just arrived.
     pub fn insert(&self, view: &UpstreamView, key: RequestKey, failure: Failure) {
         if key.is_named && failure.is_ok() {
-            let repository = (view.upstream.id, view.upstream.epoch, key.entry.repository.clone());
-            self.deleted_images.insert(repository, self.clock.now());
-            self.has_deleted_images.store(true, Ordering::Relaxed);
+            self.image_deleted(&key.entry);
+            self.report_deletion(&key.entry);
         }
         let time = if failure.is_ok() { limits::NOT_HERE_TTL } else { limits::FAULT_TTL };
         self.entries.insert(key, (account(view), failure), time);

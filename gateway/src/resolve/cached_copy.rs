@@ -211,7 +211,7 @@ impl CachedCopies {
         let deleted_at = self.metadata.failures.image_deleted_at(view, repository);
         if deleted_at.is_some_and(|at| at >= entry.checked_at)
             && now.since(entry.checked_at) >= DELETED_IMAGE_CHECK_EVERY
-            && !self.client.is_rate_budget_low(view)
+            && !self.client.is_rate_budget_used_up(view)
         {
             return None;
         }

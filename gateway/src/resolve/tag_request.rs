@@ -183,7 +183,14 @@ impl TagRequest<'_> {
     /// Records that the upstream no longer serves a tag of which there is a copy.
     fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
         let ((view, cached), now) = (&self.state.upstreams[self.position], self.copies.clock.now());
-        let Some(mut entry) = cached.entry().filter(|entry| is_usable(view, entry, now)) else { return };
+        // A longer validity would make an expired copy usable again, so its refusal is recorded too.
+        let is_new_refusal = |entry: &TagEntry| {
+            forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0))
+        };
+        let Some(mut entry) = cached.entry().filter(|entry| is_usable(view, entry, now) || is_new_refusal(entry))
+        else {
+            return;
+        };
         // With time zero, the copy is past any period in which it could be served.
         entry.gone_since = if forbidden { Some(Timestamp(0)) } else { entry.gone_since.or(Some(now)) };
         if !is_usable(view, &entry, now) {

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! Only faults of the upstream itself count ([`counts_as_failure`]). "Not here", a refusal or an invalid body show that
-//! it is reachable.
+//! it is reachable. If a probe fails for the same subject as an earlier one, the next pause is only for such subjects: a broken
+//! image that is requested often would otherwise win every probe.
 //!
 //! Gateways share only the waits that an upstream requested, by a 429 or by a `Retry-After` that opened the breaker of
 //! one gateway. Such a wait opens the breakers of all gateways ([`CircuitBreaker::apply_report`]). Fault counts stay
@@ -40,6 +41,8 @@ const BREAKER_PAUSE_MAX: Duration = Duration::from_secs(60);
 const BREAKER_RATE_LIMITED_MAX: Duration = Duration::from_secs(5 * 60);
 /// When to retry while another request probes.
 const BREAKER_PROBE_WAIT: Duration = Duration::from_secs(1);
+/// Most subjects of failed probes that are remembered.
+const FAILED_PROBES_MAX: usize = 16;
 
 /// Whether a fault shows that the upstream is down or requests a pause.
 pub fn counts_as_failure(fault: &UpstreamFault) -> bool {
@@ -83,6 +86,8 @@ pub struct CircuitBreaker {
     generation: u64,
     /// Number of times it opened since it last closed.
     openings: u32,
+    /// The subjects whose probes have failed since then.
+    failed_probes: Vec<u64>,
     /// The end of the wait that the upstream requested from this gateway, and the status of that response.
     requested_wait: Option<(Monotonic, StatusCode)>,
     /// End of the latest wait that was applied, from the upstream or from another gateway. A repeated report of it
@@ -102,6 +107,8 @@ enum BreakerState {
     Open {
         pause: Timed<UpstreamFault>,
         probing: bool,
+        /// Whether the pause is only for the subjects of failed probes, so that any other one may probe at once.
+        admits_others: bool,
     },
 }
 
@@ -121,10 +128,16 @@ impl CircuitBreaker {
         }
     }
 
-    /// Whether a request would be refused now.
+    /// Whether every request would be refused now.
     pub fn refusal(&self, now: Monotonic) -> Option<UpstreamFault> {
+        self.refusal_of(false, now)
+    }
+
+    fn refusal_of(&self, has_failed_before: bool, now: Monotonic) -> Option<UpstreamFault> {
         match &self.state {
-            BreakerState::Open { pause, probing } if *probing || pause.is_valid(now) => {
+            BreakerState::Open { pause, probing, admits_others }
+                if *probing || (pause.is_valid(now) && (has_failed_before || !admits_others)) =>
+            {
                 // The result of the probe is known soon, so the other requests get a short retry time.
                 Some(pause.answer.clone().paused(pause.until().since(now).max(BREAKER_PROBE_WAIT)))
             }
@@ -140,7 +153,7 @@ impl CircuitBreaker {
     pub fn admit(&mut self, subject: u64, is_resume: bool, now: Monotonic) -> Result<BreakerPermit, UpstreamFault> {
         let mut probe = false;
         if !is_resume {
-            if let Some(refused) = self.refusal(now) {
+            if let Some(refused) = self.refusal_of(self.failed_probes.contains(&subject), now) {
                 return Err(refused);
             }
             if let BreakerState::Open { probing, .. } = &mut self.state {
@@ -164,7 +177,15 @@ impl CircuitBreaker {
             // The next request may probe.
             (RequestResult::Abandoned, BreakerState::Open { probing, .. }) if permit.probe => *probing = false,
             (RequestResult::Abandoned, _) => {}
-            (RequestResult::Fault(fault), BreakerState::Open { .. }) if permit.probe => self.open(fault, now),
+            (RequestResult::Fault(fault), BreakerState::Open { .. }) if permit.probe => {
+                let is_of_subject = fault.retry_after().is_none()
+                    && matches!(fault, UpstreamFault::Status { .. } | UpstreamFault::Timeout(_));
+                let has_failed_before = self.failed_probes.contains(&permit.subject);
+                if !has_failed_before && self.failed_probes.len() < FAILED_PROBES_MAX {
+                    self.failed_probes.push(permit.subject);
+                }
+                self.open(fault, is_of_subject && has_failed_before, now);
+            }
             // The failure of a `is_resume` request is expected while the breaker is open.
             (RequestResult::Fault(_), BreakerState::Open { .. }) => {}
             (RequestResult::Fault(fault), BreakerState::Closed { faults, first_subject, subjects_differ }) => {
@@ -176,7 +197,7 @@ impl CircuitBreaker {
                 let is_threshold_reached = *faults >= limits::BREAKER_FAULTS
                     && (*subjects_differ || matches!(fault, UpstreamFault::Connection(_)));
                 if is_threshold_reached || matches!(fault, UpstreamFault::RateLimited { .. }) {
-                    self.open(fault, now);
+                    self.open(fault, false, now);
                 }
             }
         }
@@ -196,14 +217,16 @@ impl CircuitBreaker {
         let delayed_until = until.after(stagger);
         match &mut self.state {
             // The result of a probe in progress decides whether the breaker closes.
-            BreakerState::Open { pause, .. } => pause.validity = pause.validity.max(delayed_until.since(pause.at)),
+            BreakerState::Open { pause, admits_others, .. } => {
+                (pause.validity, *admits_others) = (pause.validity.max(delayed_until.since(pause.at)), false)
+            }
             // A response closed the breaker although this wait was known. The end of a wait is only accurate to about a
             // second.
             BreakerState::Closed { .. } if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
             BreakerState::Closed { .. } => {
                 let answer = UpstreamFault::of_status(status, None);
                 let pause = Timed { answer, at: now, validity: delayed_until.since(now) };
-                self.state = BreakerState::Open { pause, probing: false };
+                self.state = BreakerState::Open { pause, probing: false, admits_others: false };
                 self.generation += 1;
             }
         }
@@ -219,7 +242,7 @@ impl CircuitBreaker {
         }
     }
 
-    fn open(&mut self, fault: UpstreamFault, now: Monotonic) {
+    fn open(&mut self, fault: UpstreamFault, admits_others: bool, now: Monotonic) {
         let max_backoff = match fault {
             UpstreamFault::RateLimited { .. } => BREAKER_RATE_LIMITED_MAX,
             _ => BREAKER_PAUSE_MAX,
@@ -241,195 +264,14 @@ impl CircuitBreaker {
             until = until.max(pause.until());
         }
         let pause = Timed { answer: fault, at: now, validity: until.since(now) };
-        self.state = BreakerState::Open { pause, probing: false };
+        // A wait that the upstream has requested is for all subjects.
+        let admits_others = admits_others && self.applied_until <= now;
+        self.state = BreakerState::Open { pause, probing: false, admits_others };
         self.generation += 1;
         self.openings += 1;
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const START: Monotonic = Monotonic(1_000_000);
-
-    fn down() -> UpstreamFault {
-        UpstreamFault::Connection("refused".into())
-    }
-
-    fn limited(retry_after: Option<u64>) -> UpstreamFault {
-        UpstreamFault::RateLimited { retry_after: retry_after.map(Duration::from_secs) }
-    }
-
-    fn status(code: u16) -> UpstreamFault {
-        UpstreamFault::Status { status: StatusCode::from_u16(code).unwrap(), retry_after: None }
-    }
-
-    fn at(seconds: u64) -> Monotonic {
-        START.after(Duration::from_secs(seconds))
-    }
-
-    impl CircuitBreaker {
-        fn request(&mut self, subject: u64, result: RequestResult, now: Monotonic) {
-            let permit = self.admit(subject, false, now).unwrap();
-            self.record(permit, result, now);
-        }
-
-        fn opened_by(fault: &UpstreamFault) -> Self {
-            let mut breaker = Self::default();
-            for subject in 0..u64::from(limits::BREAKER_FAULTS) {
-                if breaker.level() == 0 {
-                    breaker.request(subject, RequestResult::Fault(fault.clone()), START);
-                }
-            }
-            assert_eq!(breaker.level(), 2, "{fault}");
-            breaker
-        }
-    }
-
-    #[test]
-    fn which_faults_count() {
-        for (fault, counts) in [
-            (down(), true),
-            (UpstreamFault::Timeout(Duration::from_secs(2)), true),
-            (limited(None), true),
-            (status(500), true),
-            (status(503), true),
-            (status(501), false),
-            (status(403), false),
-            (status(418), false),
-            (UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED), false),
-            (UpstreamFault::RedirectTarget(StatusCode::FORBIDDEN), false),
-            (UpstreamFault::BadAnswer("x".into()), false),
-        ] {
-            assert_eq!(counts_as_failure(&fault), counts, "{fault}");
-        }
-    }
-
-    #[test]
-    fn consecutive_faults_open_the_breaker_and_an_answer_resets_the_count() {
-        let mut breaker = CircuitBreaker::default();
-        for round in 0..20 {
-            for subject in 1..u64::from(limits::BREAKER_FAULTS) {
-                breaker.request(subject, RequestResult::Fault(down()), START);
-            }
-            assert_eq!(breaker.level(), 0, "{round}");
-            breaker.request(0, RequestResult::Answered, START);
-        }
-        assert_eq!(CircuitBreaker::opened_by(&status(502)).level(), 2);
-    }
-
-    #[test]
-    fn faults_of_one_subject_open_the_breaker_only_if_the_connection_failed() {
-        for (fault, opens) in
-            [(status(500), false), (UpstreamFault::Timeout(Duration::from_secs(20)), false), (down(), true)]
-        {
-            let mut breaker = CircuitBreaker::default();
-            for _ in 0..limits::BREAKER_FAULTS {
-                breaker.request(7, RequestResult::Fault(fault.clone()), START);
-            }
-            assert_eq!(breaker.level() == 2, opens, "{fault}");
-        }
-    }
-
-    #[test]
-    fn an_open_breaker_returns_the_fault_and_the_remaining_time() {
-        let mut breaker = CircuitBreaker::opened_by(&limited(Some(30)));
-        let refused = breaker.admit(1, false, at(12)).unwrap_err();
-        assert_eq!(refused, limited(Some(30)).paused(Duration::from_secs(18)));
-    }
-
-    #[test]
-    fn the_pause_follows_retry_after_or_doubles_up_to_a_limit() {
-        for (fault, seconds) in [
-            (limited(Some(30)), [30, 30, 30, 30, 30, 30, 30, 30]),
-            (limited(Some(0)), [1; 8]),
-            (limited(Some(999_999_999)), [3600; 8]),
-            (limited(None), [5, 10, 20, 40, 80, 160, 300, 300]),
-            (down(), [5, 10, 20, 40, 60, 60, 60, 60]),
-            (
-                UpstreamFault::Status {
-                    status: StatusCode::SERVICE_UNAVAILABLE,
-                    retry_after: Some(Duration::from_secs(7)),
-                },
-                [7; 8],
-            ),
-        ] {
-            let mut breaker = CircuitBreaker::opened_by(&fault);
-            let mut now = START;
-            for seconds in seconds {
-                let pause = Duration::from_secs(seconds);
-                assert!(breaker.refusal(Monotonic(now.after(pause).0 - 1)).is_some(), "{fault}: before {seconds}");
-                now = now.after(pause);
-                assert!(breaker.refusal(now).is_none(), "{fault}: after {seconds}");
-                breaker.request(1, RequestResult::Fault(fault.clone()), now);
-            }
-        }
-    }
-
-    #[test]
-    fn a_half_open_breaker_admits_one_probe() {
-        let mut breaker = CircuitBreaker::opened_by(&down());
-        let probe = breaker.admit(1, false, at(5)).unwrap();
-        assert_eq!(breaker.level(), 1);
-        let refused = breaker.admit(2, false, at(5)).unwrap_err();
-        assert_eq!(refused.retry_after(), Some(BREAKER_PROBE_WAIT), "the probe ends soon");
-        breaker.record(probe, RequestResult::Abandoned, at(5));
-        let probe = breaker.admit(2, false, at(5)).unwrap();
-        breaker.record(probe, RequestResult::Answered, at(6));
-        assert_eq!(breaker.level(), 0);
-        breaker.request(3, RequestResult::Fault(down()), at(6));
-        assert_eq!(breaker.level(), 0, "the count starts again");
-    }
-
-    #[test]
-    fn results_of_requests_from_before_the_opening_are_ignored() {
-        let mut breaker = CircuitBreaker::default();
-        let early = breaker.admit(1, false, START).unwrap();
-        breaker.request(2, RequestResult::Fault(limited(Some(60))), START);
-        breaker.record(early, RequestResult::Answered, at(1));
-        assert_eq!(breaker.level(), 2);
-    }
-
-    #[test]
-    fn resumed_downloads_are_never_refused_and_their_success_closes_the_breaker() {
-        let mut breaker = CircuitBreaker::opened_by(&down());
-        let resumed = breaker.admit(1, true, at(1)).unwrap();
-        breaker.record(resumed, RequestResult::Fault(down()), at(1));
-        assert!(breaker.refusal(at(5)).is_none(), "its failure does not extend the pause");
-        let resumed = breaker.admit(1, true, at(2)).unwrap();
-        breaker.record(resumed, RequestResult::Answered, at(2));
-        assert_eq!(breaker.level(), 0);
-    }
-
-    #[test]
-    fn a_recovery_ends_only_an_earlier_pause_that_the_upstream_did_not_request() {
-        for (fault, recovered_at, ends) in [(down(), 1, true), (down(), 0, false), (limited(Some(30)), 1, false)] {
-            let mut breaker = CircuitBreaker::opened_by(&fault);
-            breaker.apply_recovery(at(recovered_at));
-            assert_eq!(breaker.refusal(at(2)).is_none(), ends, "{fault}");
-        }
-    }
-
-    proptest! {
-        /// After any sequence of results, the breaker admits a request again within the longest pause.
-        #[test]
-        fn the_breaker_never_stays_open_for_ever(steps in proptest::collection::vec((0u8..6, 0u64..4, 0u64..90), 0..80)) {
-            let (mut breaker, mut now) = (CircuitBreaker::default(), START);
-            for (action, subject, seconds) in steps {
-                now = now.after(Duration::from_secs(seconds));
-                let Ok(permit) = breaker.admit(subject, action == 5, now) else { continue };
-                let result = match action {
-                    0 => RequestResult::Answered,
-                    1 => RequestResult::Abandoned,
-                    2 => RequestResult::Fault(limited(Some(seconds * 100))),
-                    _ => RequestResult::Fault(down()),
-                };
-                breaker.record(permit, result, now);
-                prop_assert!(breaker.refusal(now.after(limits::BREAKER_RETRY_AFTER_MAX)).is_none());
-            }
-        }
-    }
-}
+#[path = "circuit_breaker_tests.rs"]
+mod tests;

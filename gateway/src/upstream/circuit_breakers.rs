@@ -262,10 +262,10 @@ impl CircuitBreakers {
         }
     }
 
-    /// Whether the rest of the upstream's rate budget is for clients.
-    pub(super) fn is_rate_budget_low(&self, view: &UpstreamView, now: Monotonic) -> bool {
-        let health = self.sources.get(&key(view));
-        health.is_some_and(|health| lock(&health).budget.as_ref().is_some_and(|budget| budget.is_low(now)))
+    /// The last rate budget that the upstream has reported.
+    pub(super) fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
+        let health = self.sources.get(&key(view))?;
+        lock(&health).budget.clone()
     }
 
     /// The validity of a tag that was confirmed at `checked_at`, stretched as the budget shrinks.
@@ -276,9 +276,7 @@ impl CircuitBreakers {
         checked_at: Monotonic,
         now: Monotonic,
     ) -> Duration {
-        let health = self.sources.get(&key(view));
-        let reading = health.and_then(|health| lock(&health).budget.clone());
-        reading.map_or(validity, |reading| reading.stretched(validity, checked_at, now))
+        self.rate_budget(view).map_or(validity, |reading| reading.stretched(validity, checked_at, now))
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) struct StatusResponse {
     pub(super) challenge: Option<Challenge>,
     retry_after: Option<Duration>,
     has_api_version: bool,
+    /// Whether its type is JSON. A response to HEAD has no body to show that it is no web page.
+    pub(super) is_json: bool,
     body: ErrorBody,
 }
 
@@ -45,9 +47,10 @@ impl StatusResponse {
             let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
             bytes = deadline.limit(body).await.flatten().ok();
         }
-        let body = ErrorBody::of(&bytes.unwrap_or_default(), header(&headers, &CONTENT_TYPE).unwrap_or_default());
+        let content_type = header(&headers, &CONTENT_TYPE).unwrap_or_default();
+        let (body, is_json) = (ErrorBody::of(&bytes.unwrap_or_default(), content_type), content_type.contains("json"));
         let (challenge, retry_after) = (challenge::choose(&headers), retry_after(&headers, now));
-        Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), body }
+        Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), is_json, body }
     }
 
     /// What the response of a repository means, if [the registry sent it](Self::is_from_registry) and the password is

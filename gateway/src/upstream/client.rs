@@ -124,7 +124,13 @@ impl UpstreamClient {
 
     /// Whether the rest of the upstream's rate budget is for clients.
     pub fn is_rate_budget_low(&self, view: &UpstreamView) -> bool {
-        self.breakers.is_rate_budget_low(view, self.clock.monotonic())
+        self.breakers.rate_budget(view).is_some_and(|budget| budget.is_low(self.clock.monotonic()))
+    }
+
+    /// Whether nothing is left of it.
+    pub fn is_rate_budget_used_up(&self, view: &UpstreamView) -> bool {
+        let budget = self.breakers.rate_budget(view);
+        budget.is_some_and(|budget| budget.is_valid(self.clock.monotonic()) && budget.answer.remaining == 0)
     }
 
     /// Whether the circuit breaker refuses requests now.

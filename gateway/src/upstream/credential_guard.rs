@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   untried ──► accepted ──► refused for 1 min, 2, 4, 8, then 15 each time
-//!      └──────────────────────►│  after that time one sign-in finds out
+//!      └──────────────────────►│  after that time one request finds out
 //! ```
 //!
 //! Until credentials have been accepted once, requests with the password run one at a time, both to token endpoints
@@ -81,8 +81,8 @@ impl Account {
 struct CredentialState {
     /// When the credentials were last accepted, and for which group.
     accepted: Option<(Monotonic, GroupId)>,
-    /// The repository that last delivered content with them.
-    repository: Option<RepositoryName>,
+    /// The two repositories that last delivered content with them, the latest first.
+    repositories: [Option<RepositoryName>; 2],
     /// Allowed concurrent requests. Zero until the credentials are accepted.
     concurrent: usize,
     /// The last refusal since then. It is valid for the pause.
@@ -165,15 +165,13 @@ impl CredentialGuard {
     pub(super) async fn check_password(
         &self,
         account: &Account,
-        status: StatusCode,
         sign_in: impl Future<Output = Result<(), UpstreamFault>>,
     ) -> Result<(), UpstreamFault> {
         let (attempts, answered_at) = (self.attempts.get_or_default(&account.source), Instant::now());
         let mut checked_at = attempts.checked_at.lock().await;
         let (refusal, began) = (attempts.state().refusal.clone(), Instant::now());
         let result = match refusal {
-            // After a pause, a check of each 401 would double the failed sign-ins.
-            Some(refusal) if refusal.is_valid(self.clock.monotonic()) || status == StatusCode::UNAUTHORIZED => {
+            Some(refusal) if refusal.is_valid(self.clock.monotonic()) => {
                 Err(UpstreamFault::CredentialsRefused(refusal.answer.status))
             }
             _ if *checked_at > Some(answered_at) => Ok(()),
@@ -185,13 +183,18 @@ impl CredentialGuard {
 
     /// Notes a repository that has delivered content with the credentials.
     pub(super) fn record_repository(&self, account: &Account, repository: &RepositoryName) {
-        self.attempts.get_or_default(&account.source).state().repository = Some(repository.clone());
+        let attempts = self.attempts.get_or_default(&account.source);
+        let [latest, before] = &mut attempts.state().repositories;
+        if latest.as_ref() != Some(repository) {
+            *before = latest.replace(repository.clone());
+        }
     }
 
-    /// That repository, to check the password at a registry where only repositories do. Otherwise one invented name would pause
-    /// the account.
-    pub(super) fn known_repository(&self, account: &Account) -> Option<RepositoryName> {
-        self.attempts.get(&account.source)?.state().repository.clone()
+    /// Such repositories, to check the password at a registry where only repositories do. Otherwise one invented name would pause
+    /// the account. There are two, because the refused one may be the latest.
+    pub(super) fn known_repositories(&self, account: &Account) -> impl Iterator<Item = RepositoryName> + use<> {
+        let repositories = self.attempts.get(&account.source).map(|attempts| attempts.state().repositories.clone());
+        repositories.into_iter().flatten().flatten()
     }
 
     /// Whether requests with the credentials wait for their turn.
@@ -258,7 +261,7 @@ impl CredentialGuard {
             self.metrics.credentials_refused(earlier.answer.upstream, false);
         }
         attempts.allow(&mut state, 0);
-        state.repository = None;
+        state.repositories = [None, None];
         warn!(
             upstream = %account.upstream, name = %account.name, %status, next_sign_in = ?pause,
             "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"

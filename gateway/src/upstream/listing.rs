@@ -203,7 +203,7 @@ async fn page(
 /// Registries without the API answer with a web page, or with any of these statuses.
 fn is_unsupported(fault: &UpstreamFault) -> bool {
     match fault {
-        UpstreamFault::Status { status, .. } | UpstreamFault::RedirectTarget(status) => {
+        UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status) => {
             matches!(status.as_u16(), 400 | 404 | 405 | 406 | 501)
         }
         _ => *fault == web_page(),

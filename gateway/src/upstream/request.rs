@@ -147,7 +147,9 @@ impl<'a> UpstreamRequest<'a> {
                         return Ok(UpstreamAnswer::NotHere(miss));
                     }
                 }
-            } else if is_unproven_404 && method == Method::HEAD {
+            } else if method == Method::HEAD
+                && (is_unproven_404 || (status == StatusCode::NOT_FOUND && !response.is_json))
+            {
                 // Only the body shows who sent it.
                 method = Method::GET;
             } else if (!is_own && self.is_blob() && is_broken_link(status)) || (redirects > 0 && is_unproven_404) {

@@ -118,7 +118,7 @@ impl SignIn<'_> {
         let (guard, account, status) = (&self.client.guard, Account::of(self.view), response.status);
         match sent.filter(|sent| sent.is_password()) {
             Some(sent) if is_unproven || response.may_refuse_password() || (miss.is_ok() && sent.answers.is_hidden) => {
-                guard.check_password(&account, status, Box::pin(self.without_repository(sent, status))).await?;
+                guard.check_password(&account, Box::pin(self.without_repository(sent, status))).await?;
             }
             Some(_) => guard.record(&account, &miss),
             // A token for a repository need not be valid for `/v2/`, so a challenge is an answer too.
@@ -139,7 +139,7 @@ impl SignIn<'_> {
         // If `/v2/` is open to all, it accepts a wrong password too.
         if status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none() {
             let refused = UpstreamFault::CredentialsRefused(status);
-            let known = client.guard.known_repository(&Account::of(view)).filter(|known| known != self.repository);
+            let known = client.guard.known_repositories(&Account::of(view)).find(|known| known != self.repository);
             let url = view.upstream.settings.url.api(&format!("{}/tags/list", known.ok_or(refused.clone())?));
             let hop = Hop { method: Method::GET, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
             // Not every registry lists tags.

@@ -232,7 +232,7 @@ impl TokenFetch {
             }
             Err(response) => {
                 if signed_in && response.may_refuse_password() {
-                    guard.check_password(&self.account, response.status, self.check_password()).await?;
+                    guard.check_password(&self.account, self.check_password()).await?;
                 }
                 response.of_token_endpoint(signed_in).map(UpstreamAnswer::NotHere)
             }
@@ -242,9 +242,10 @@ impl TokenFetch {
     /// Signs in without the repository. Some endpoints forbid that whatever the password is.
     async fn check_password(&self) -> Result<(), UpstreamFault> {
         let checked = self.without_repository().await.map(drop);
-        let known = self.tokens.guard.known_repository(&self.account).map(|known| format!("repository:{known}:pull"));
+        let mut known =
+            self.tokens.guard.known_repositories(&self.account).map(|known| format!("repository:{known}:pull"));
         if let Err(UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN)) = checked
-            && let Some(scope) = known.filter(|scope| *scope != self.key.scope)
+            && let Some(scope) = known.find(|scope| *scope != self.key.scope)
             && self.request(&scope).await?.is_ok()
         {
             return Ok(());

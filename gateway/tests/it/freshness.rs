@@ -81,6 +81,24 @@ async fn row_tag_fresh_is_checked_again_if_its_image_was_deleted_upstream() {
 }
 
 #[tokio::test]
+async fn all_gateways_check_a_tag_whose_image_was_deleted_although_the_rate_budget_is_low() {
+    let world = World::start().await;
+    let second = world.second_gateway().await;
+    let budget = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
+    world.upstream().set_faults(budget.map(|(name, value)| Fault::header(name, value)));
+    let [old, new] = [1, 2].map(|seed| Index::of_platforms(seed, &[("linux", "amd64")], &[1000]));
+    world.upstream().push("a", "x", &old);
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    world.upstream().push("a", "x", &new);
+    world.upstream().remove("a", old.images()[0].digest());
+    world.clock.advance(Duration::from_secs(60));
+    assert_eq!(world.get(&manifest("a", old.images()[0].digest())).await.status, 404);
+    let has_moved = async || world.get_url(&second.url(&manifest("a", "x"))).await.digest() == new.digest();
+    eventually("the second gateway serves the new image", has_moved).await;
+}
+
+#[tokio::test]
 async fn row_tag_expired_with_the_same_digest_is_extended_by_head_alone() {
     let world = World::start().await;
     let image = Image::builder(1).layers(&[10]).build();

@@ -205,3 +205,45 @@ async fn an_invented_name_pauses_no_account_where_only_repositories_check_the_pa
         }
     }
 }
+
+#[tokio::test]
+async fn a_refused_repository_does_not_renew_the_pause_of_the_password() {
+    let world = world().await;
+    let (front, gateway) = Front::start(&world, |_, _| Reply::AskForPassword).await;
+    assert_eq!(pull(&world, &gateway, "a").await, 502);
+    front.set(|to, sent| if to == To::Invented || sent.is_empty() { Reply::AskForPassword } else { Reply::Pass });
+    world.clock.advance(61 * SECOND);
+    for (repository, status) in [("invented", 404), ("a", 200)] {
+        assert_eq!(pull(&world, &gateway, repository).await, status, "{repository}");
+    }
+}
+
+#[tokio::test]
+async fn losing_the_last_repository_pauses_no_account_where_only_repositories_check_the_password() {
+    let world = world().await;
+    world.upstream().push("invented", "x", &Image::builder(3).layers(&[10]).build());
+    let open_root: Script =
+        |to, sent| if to != To::Root && sent.is_empty() { Reply::AskForPassword } else { Reply::Pass };
+    let (front, gateway) = Front::start(&world, open_root).await;
+    for repository in ["a", "invented"] {
+        assert_eq!(pull(&world, &gateway, repository).await, 200, "{repository}");
+    }
+    front.set(|to, sent| match (to, sent) {
+        (To::Invented, _) | (To::Repository, "") => Reply::AskForPassword,
+        _ => Reply::Pass,
+    });
+    assert_eq!(world.get_url(&gateway.url(&manifest("invented", "y"))).await.status, 404);
+    assert_eq!(pull(&world, &gateway, "b").await, 200);
+}
+
+#[tokio::test]
+async fn a_page_of_a_proxy_is_not_remembered_as_a_missing_referrers_api() {
+    let world = world().await;
+    let (front, gateway) =
+        Front::start(&world, |to, _| if to == To::Root { Reply::Pass } else { Reply::Page(200) }).await;
+    let referrers = gateway.url(&format!("a/referrers/{}", Image::builder(1).layers(&[10]).build().digest()));
+    assert_eq!(world.get_url(&referrers).await.status, 502);
+    front.set(|_, _| Reply::Pass);
+    assert_eq!(world.get_url(&referrers).await.status, 200);
+    assert_eq!(world.upstream().counters().of(Kind::Referrers), 1);
+}

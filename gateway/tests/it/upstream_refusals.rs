@@ -11,7 +11,7 @@ use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::upstream::OnError;
 use roadstead_proto::meta::MetaStore as _;
 
-use crate::world::{World, eventually, manifest};
+use crate::world::{World, blob, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
@@ -88,7 +88,7 @@ async fn a_schema_1_manifest_is_refused_with_its_type() {
 }
 
 #[tokio::test]
-async fn a_refused_password_is_sent_once_a_minute_and_reported() {
+async fn a_refused_password_is_paused_for_a_minute_and_reported() {
     let world = world(requiring_token(), "wrong").await;
     let put = PutToken {
         name: "admin".into(),
@@ -108,7 +108,7 @@ async fn a_refused_password_is_sent_once_a_minute_and_reported() {
     world.clock.advance(Duration::from_secs(59));
     assert_eq!(pull_all().await, 2);
     world.clock.advance(Duration::from_secs(2));
-    assert_eq!(pull_all().await, 3, "one probe after a minute");
+    assert_eq!(pull_all().await, 4, "the same after a minute");
     assert!(world.counted("roadstead_upstream_credentials_refused", " 1").await);
     let audit = format!("{}/api/v1/audit?kind=change", world.base());
     let recorded = async || {
@@ -119,7 +119,7 @@ async fn a_refused_password_is_sent_once_a_minute_and_reported() {
 }
 
 #[tokio::test]
-async fn a_refused_basic_password_is_sent_once_a_minute() {
+async fn a_refused_basic_password_is_paused_for_a_minute() {
     let auth = Auth::Basic(Credentials::new("robot", "right"));
     let world = world(Config { auth, ..Config::default() }, "wrong").await;
     let names: Vec<String> = (0..20).map(|number| manifest(&format!("a{number}"), "x")).collect();
@@ -132,7 +132,7 @@ async fn a_refused_basic_password_is_sent_once_a_minute() {
     world.clock.advance(Duration::from_secs(59));
     assert_eq!(pull_all().await, 22);
     world.clock.advance(Duration::from_secs(2));
-    assert_eq!(pull_all().await, 23, "one probe after a minute");
+    assert_eq!(pull_all().await, 24, "the same two after a minute");
 }
 
 #[tokio::test]
@@ -154,4 +154,38 @@ async fn an_expired_password_does_not_mean_not_found() {
     assert_eq!(world.get(&manifest("a", "new")).await.status, StatusCode::BAD_GATEWAY);
     assert_eq!(world.upstreams[1].counters().total(), 0);
     assert!(world.counted("roadstead_upstream_credentials_refused", " 1").await);
+}
+
+#[tokio::test]
+async fn a_refused_layer_is_not_taken_from_the_next_upstream_on_a_retry() {
+    let (world, image) = (world(Config::default(), "right").await, Image::builder(1).layers(&[100]).build());
+    world.upstreams.iter().for_each(|upstream| upstream.push("a", "x", &image));
+    world.upstream().set_faults([Fault::status(451, "DENIED").on(Kind::BlobGet)]);
+    for _ in 0..3 {
+        assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status, StatusCode::FORBIDDEN);
+    }
+}
+
+#[tokio::test]
+async fn the_refusal_of_an_expired_copy_is_recorded() {
+    let world = World::start().await;
+    world.upstream().push("a", "x", &Image::builder(1).layers(&[100]).build());
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    world.clock.advance(30 * VALIDITY);
+    world.upstream().set_faults([refusal(451, "DENIED", "no")]);
+    assert_eq!(world.get(&manifest("a", "x")).await.status, StatusCode::FORBIDDEN);
+    world.tag_recorded("a", "x").await;
+}
+
+#[tokio::test]
+async fn a_page_with_the_header_of_a_registry_is_a_fault_for_head_too() {
+    let world = World::with(vec![Config::default(), Config::default()], |_| ()).await;
+    world.upstream().push("a", "cached", &Image::builder(1).layers(&[100]).build());
+    world.get(&manifest("a", "cached")).await;
+    world.tag_recorded("a", "cached").await;
+    world.upstreams[1].push("a", "x", &Image::builder(2).layers(&[100]).build());
+    let of_registry = Fault::header("docker-distribution-api-version", "registry/2.0");
+    world.upstream().set_faults([Fault::bare_status(404, "<html>maintenance</html>"), of_registry]);
+    assert_eq!(world.get(&manifest("a", "x")).await.status, StatusCode::BAD_GATEWAY);
 }

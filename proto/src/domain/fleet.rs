@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::entry::ObjectKey;
+use super::entry::{EntryRef, ObjectKey};
 use super::epoch::Revision;
 use super::lease::{GatewayId, SessionId};
 use super::registry::{GroupId, RegionId};
@@ -47,6 +47,8 @@ pub struct Report {
     pub read_objects: Vec<ObjectKey>,
     /// When its certificate for the cluster expires. `None` without TLS.
     pub certificate_expires_at: Option<Timestamp>,
+    /// Content that a manifest names, and that its upstream has just been found not to have.
+    pub deleted_content: Vec<EntryRef>,
     /// What the clock of its machine shows. `None` from gateways of the previous version.
     pub time: Option<Timestamp>,
 }

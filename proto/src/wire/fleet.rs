@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
-use super::fields::{credential_from, millis, required};
+use super::fields::{credential_from, entry_from, entry_to, millis, required};
 use super::object;
 use super::pb::meta::v1 as pb;
 use crate::domain::epoch::Revision;
@@ -76,6 +76,7 @@ impl Record for Report {
             released: self.released.0,
             read_objects: self.read_objects.iter().map(|object| object::object_to(object, 0)).collect(),
             certificate_expires_at: self.certificate_expires_at.map(|at| at.0),
+            deleted_content: self.deleted_content.iter().map(entry_to).collect(),
             time: self.time.map(|at| at.0),
         }
     }
@@ -90,6 +91,7 @@ impl Record for Report {
             released: Revision(m.released),
             read_objects: m.read_objects.iter().map(object::object_from).collect::<Result<_, _>>()?,
             certificate_expires_at: m.certificate_expires_at.map(Timestamp),
+            deleted_content: m.deleted_content.into_iter().map(Some).map(entry_from).collect::<Result<_, _>>()?,
             time: m.time.map(Timestamp),
         })
     }

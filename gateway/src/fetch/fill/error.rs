@@ -52,6 +52,11 @@ impl FillError {
         }
     }
 
+    /// Whether the upstream has refused the blob. No other upstream may be asked then.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Upstream { fault: UpstreamFault::Denied(_), .. })
+    }
+
     /// Label for metrics and the audit log.
     pub fn reason(&self) -> &'static str {
         match self {

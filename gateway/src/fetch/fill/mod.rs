@@ -404,6 +404,11 @@ impl Fill {
         matches!(self.progress.borrow().state, FillState::Failed(_) | FillState::NotHere(_))
     }
 
+    /// Whether the upstream has refused the blob.
+    pub(super) fn is_refused(&self) -> bool {
+        matches!(&self.progress.borrow().state, FillState::Failed(error) if error.is_refusal())
+    }
+
     /// Size of the whole blob, if known.
     pub(super) fn size(&self) -> Option<u64> {
         self.progress.borrow().state.size()

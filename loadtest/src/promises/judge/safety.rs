@@ -146,14 +146,16 @@ fn age(case: &Case<'_>) -> Option<bool> {
 
 fn deleted_image(case: &Case<'_>) -> Option<bool> {
     let (source, confirmed) = tag_source(case)?;
-    only_if(!is_stale(case.answer) && case.budget(source) >= 25 && !case.is_within(MINUTE, confirmed))?;
+    only_if(!is_stale(case.answer) && case.budget(source) > 0 && !case.is_within(MINUTE, confirmed))?;
     let clears_memory = |change| empties_cache(change) || matches!(change, Change::Restart(_) | Change::DeleteEntry(_));
     let since = case.last_step(|step| clears_memory(step.change)).end.max(confirmed);
-    Some(!case.earlier().take_while(|earlier| earlier.began > since).any(|Answer { status, question, .. }| {
-        *status == 404
-            && question.gateway == case.question.gateway
-            && Some(question.parent.as_slice()) == case.answer.content.as_deref()
-    }))
+    Some(!case.earlier().take_while(|earlier| earlier.began > since).any(
+        |Answer { status, question, ended, .. }| {
+            *status == 404
+                && (question.gateway == case.question.gateway || !case.is_within(SPREAD, *ended))
+                && Some(question.parent.as_slice()) == case.answer.content.as_deref()
+        },
+    ))
 }
 
 fn denied_copy(case: &Case<'_>) -> Option<bool> {

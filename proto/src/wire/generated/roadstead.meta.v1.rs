@@ -2458,6 +2458,9 @@ pub struct Report {
     /// what the clock of its machine shows
     #[prost(uint64, optional, tag = "18")]
     pub time: ::core::option::Option<u64>,
+    /// named by a manifest, and just found missing at its upstream
+    #[prost(message, repeated, tag = "19")]
+    pub deleted_content: ::prost::alloc::vec::Vec<EntryRef>,
 }
 /// The rate limits of a source for one group. Durations instead of points in time, because clocks differ.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

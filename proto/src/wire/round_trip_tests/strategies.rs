@@ -647,6 +647,7 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
 pub(super) fn report() -> impl Strategy<Value = Report> {
     (any::<bool>(), any::<(u64, u64)>(), vec(source_status(), 0..3)).prop_map(
         |(draining, (fills, requests), circuits)| Report {
+            deleted_content: Vec::new(),
             time: draining.then_some(Timestamp(requests)),
             draining,
             fills,
