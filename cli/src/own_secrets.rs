@@ -32,6 +32,9 @@ const VARIABLES: [&str; 16] = [
     "GOOGLE_SERVICE_ACCOUNT_KEY",
 ];
 
+/// Their URLs may contain a password.
+const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
+
 /// Variables that name a file with a secret.
 const FILE_VARIABLES: [&str; 6] = [
     "ROADSTEAD_ADMIN_TOKEN_FILE",
@@ -51,7 +54,12 @@ pub(crate) const LOGINS: &str = "roadstead/logins";
 pub(crate) fn is_own_variable(name: &str) -> bool {
     // The libraries for buckets ignore the case.
     let name = name.to_ascii_uppercase();
-    name.starts_with(PREFIX) || VARIABLES.contains(&name.as_str())
+    name.starts_with(PREFIX) || VARIABLES.iter().chain(&PROXY_VARIABLES).any(|own| *own == name)
+}
+
+/// The values of the variables of this process that contain a secret.
+pub(crate) fn of_environment() -> impl Iterator<Item = Secret> {
+    VARIABLES.into_iter().filter_map(|name| std::env::var(name).ok()).map(|value| Secret::new(value.trim()))
 }
 
 /// Whether the path leads to a secret file of Roadstead, also through links.
@@ -81,7 +89,9 @@ mod tests {
 
     #[test]
     fn own_variables_are_recognised_by_name_and_by_value() {
-        for name in ["ROADSTEAD_TOKEN", "ROADSTEAD_ANYTHING", "AWS_SECRET_ACCESS_KEY", "aws_session_token"] {
+        for name in
+            ["ROADSTEAD_TOKEN", "ROADSTEAD_ANYTHING", "AWS_SECRET_ACCESS_KEY", "aws_session_token", "https_proxy"]
+        {
             assert!(is_own_variable(name), "{name}");
         }
         assert!(!is_own_variable("HUB_PASSWORD") && !is_own_variable("AWS_REGISTRY_PASSWORD"));

@@ -2,11 +2,13 @@
 
 use http::request::Parts;
 use roadstead_proto::domain::object::ProtectedImages;
+use roadstead_proto::domain::secret::Secret;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::client_address::is_local;
+use crate::loop_detection::passed_clusters;
 use ipnet::IpNet;
 use roadstead_proto::domain::identity::WebUrl;
 use roadstead_proto::domain::lease::GatewayId;
@@ -39,6 +41,8 @@ pub struct Config {
     /// Empty: none.
     pub trusted_proxies: Vec<IpNet>,
     pub quotas: Quotas,
+    /// Secrets of this process, such as the key of the bucket. The API refuses them as passwords of upstreams.
+    pub own_secrets: Vec<Secret>,
     /// The registry for paths that name none: with Docker's mirrors, and containerd's `?ns=`.
     pub mirror_registry: Option<RegistryId>,
     /// Memory for manifests, in bytes.
@@ -163,7 +167,8 @@ impl AnonymousPull {
     pub fn applies(self, head: &Parts) -> bool {
         match self {
             Self::Off => false,
-            Self::Local => is_local(head),
+            // A request that has come back to this cluster is sent on behalf of any client.
+            Self::Local => is_local(head) && passed_clusters().is_none_or(|passed| !passed.has_returned),
             Self::On => true,
         }
     }

@@ -28,6 +28,7 @@
 //! | `health` | `/livez`, `/readyz`, `/metrics`: when a gateway is ready, also while a dependency is down |
 //! | `audit` | the audit log: which pulls and changes are recorded, and when records are dropped |
 //! | `refused_sign_ins` | clients with wrong passwords: when that is logged and audited, and when responses are delayed |
+//! | `known_repositories` | finds a repository after a start with which the password of an upstream can be checked |
 //! | `credential_alerts` | the audit record for an upstream that refuses its stored credentials |
 //! | `cleanup` | when cleanups run, their pauses, and what happens to a group over its quota of cache entries |
 //! | `warm_up` | downloads images before a client pulls them; fetches damaged content again |
@@ -116,6 +117,7 @@ mod health;
 mod image_reference;
 mod iso8601;
 mod jose;
+mod known_repositories;
 mod lease;
 mod listing;
 pub mod load;

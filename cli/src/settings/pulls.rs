@@ -193,7 +193,7 @@ pub(crate) fn resolve(
 
 impl Settings {
     /// The secrets that no upstream may receive.
-    fn own_secrets(&self) -> Vec<&Secret> {
+    pub(crate) fn own_secrets(&self) -> Vec<&Secret> {
         let tokens = [&self.admin_token, &self.secret_key, &self.metrics_token];
         let buckets = self.storage.bucket.iter().chain(self.storage.regions.values());
         tokens.into_iter().flatten().chain(buckets.filter_map(|bucket| bucket.service.secret())).collect()

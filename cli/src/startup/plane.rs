@@ -16,6 +16,7 @@ use roadstead_storage::cloud::capabilities::CapabilityAnswer;
 use roadstead_storage::config::Backend;
 use roadstead_storage::open::{Opened, open_for_reading};
 
+use crate::own_secrets;
 use crate::settings::Settings;
 
 #[derive(Debug, thiserror::Error)]
@@ -115,6 +116,7 @@ pub(crate) fn config(settings: &Settings, directories: GatewayDirectories) -> Co
             entries_per_group: options.entries_per_group,
             requests_per_client: options.requests_per_client,
         },
+        own_secrets: settings.own_secrets().into_iter().cloned().chain(own_secrets::of_environment()).collect(),
         mirror_registry: settings.mirror_registry(),
         manifest_memory: options.manifest_memory.0,
         storage: StorageSettings {

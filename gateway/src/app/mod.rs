@@ -36,6 +36,7 @@ use crate::client_address::TrustedProxies;
 use crate::config::Config;
 use crate::credential_alerts;
 use crate::health;
+use crate::known_repositories;
 use crate::load::Load;
 use crate::server::{self, Listener, ListenerTransport};
 use crate::startup_tasks;
@@ -199,6 +200,11 @@ impl Gateway {
         let (meta, snapshots) = (Arc::clone(&self.services.meta), Arc::clone(&self.services.snapshots));
         spawn(Box::pin(startup_tasks::run(meta, snapshots, Arc::clone(&self.services.keyring), stop.clone())));
         spawn(Box::pin(Arc::clone(&self.services.clock_check).run(stop.clone())));
+        let (meta, snapshot) = (Arc::clone(&self.services.meta), self.services.snapshots.current());
+        let (client, stopped) = (Arc::clone(&self.services.fleet_reporter.client), stop.clone());
+        spawn(Box::pin(async move {
+            stopped.run_until_cancelled(known_repositories::load(&*meta, &snapshot, &client)).await;
+        }));
         let cleaner = Cleaner {
             meta: Arc::clone(&self.services.meta),
             usage: Arc::clone(&self.services.puller.usage),

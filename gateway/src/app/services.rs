@@ -296,6 +296,7 @@ impl Services {
             mirror_registry: config.mirror_registry,
             public_url: public_url.clone(),
             quotas: config.quotas,
+            own_secrets: config.own_secrets.clone(),
             region: config.region.clone(),
             objects: Arc::clone(&objects),
             file_sha1s: FileSha1s::new(Arc::clone(&meta), Arc::clone(&store), config.region.clone()),

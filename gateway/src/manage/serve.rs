@@ -147,6 +147,8 @@ async fn answer(
     };
     let parameters = route.parameters.get_or_init(|| route.endpoint.parameters());
     let mut parameters = params::read(parameters, route.endpoint.unknown_parameters(), &path, &head, &body).await?;
+    // A client may take its time with the body, and lose its rights meanwhile.
+    let caller = caller.renewed(&manage.snapshots.current()).ok_or(ApiError::Unauthorized)?;
     let id = parameters.remove("id").unwrap_or_default();
     let page = ["page", "per_page"].map(|name| parameters.get(name).and_then(Value::as_i64));
     let page = PageFields { page: page[0], per_page: page[1] };

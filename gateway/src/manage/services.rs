@@ -8,6 +8,7 @@ use roadstead_proto::domain::entry::{CachedEntry, EntryRef};
 use roadstead_proto::domain::object::ProtectedImages;
 use roadstead_proto::domain::query::{Consistency, EntryPage, EntryQuery, TokenView};
 use roadstead_proto::domain::registry::{GroupId, RegionId, RegistryId};
+use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::meta::{MetaError, MetaStore};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -50,6 +51,8 @@ pub struct Manage {
     pub(crate) mirror_registry: Option<RegistryId>,
     pub(crate) public_url: PublicUrl,
     pub(crate) quotas: Quotas,
+    /// Refused as passwords of upstreams.
+    pub(crate) own_secrets: Vec<Secret>,
     /// The region whose object store is used.
     pub(crate) region: RegionId,
     pub(crate) file_sha1s: FileSha1s,

@@ -181,18 +181,23 @@ async fn test(call: &Call, target: Target) -> ConnectionTest {
         // A sign-in that works ends the pause of all upstreams with these credentials.
         source.credential = call.manage.keyring.credential_id(username, password);
     }
-    let view = UpstreamView { source, sign_in, upstream };
+    let view = UpstreamView { guest: None, source, sign_in, upstream };
     let turn = call.manage.connection_tests.take(&call.caller.group);
-    let result = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
+    let (result, is_for_admins) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
         Ok(_turn) => connect(call, &view).await,
-        Err(_) => ConnectionTest::failed("not tested: too many connection tests are running; try again in a moment"),
+        Err(_) => {
+            (ConnectionTest::failed("not tested: too many connection tests are running; try again in a moment"), false)
+        }
     };
-    let outcome = result.result.clone().unwrap_or_else(|| "ok".to_owned());
+    // The maintainers of the group read the audit log.
+    let recorded = if is_for_admins { ConnectionTest::failed(NO_REGISTRY).result } else { result.result.clone() };
+    let outcome = recorded.unwrap_or_else(|| "ok".to_owned());
     call.record(tried(group, stored, &view.upstream.settings.url.origin()), outcome).await;
     result
 }
 
-async fn connect(call: &Call, view: &UpstreamView) -> ConnectionTest {
+/// Also returns whether the result shows more than other callers would see.
+async fn connect(call: &Call, view: &UpstreamView) -> (ConnectionTest, bool) {
     let client = &call.manage.client;
     let hides_ports = call.caller.role != Role::Admin
         && on_behalf_of(Some(call.caller.group), client.reveals_network(&view.upstream.settings.url)).await;
@@ -201,14 +206,14 @@ async fn connect(call: &Call, view: &UpstreamView) -> ConnectionTest {
         if hides_ports || call.caller.role == Role::Admin { NetworkReach::Opened } else { NetworkReach::public() };
     // Enforced during the test, because a name that was public a moment ago may now resolve to an internal address.
     let tested = reach.limit(connection_test::run(client, view, &deadline)).await;
-    let Err(fault) = &tested else { return ConnectionTest::of(&tested) };
+    let Err(fault) = &tested else { return (ConnectionTest::of(&tested), false) };
     // The operator needs the exact cause, which the caller must not learn.
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
     if !hides_ports || is_answer(fault) {
-        return ConnectionTest::of(&tested);
+        return (ConnectionTest::of(&tested), call.caller.role == Role::Admin && !is_answer(fault));
     }
     tokio::time::sleep(deadline.remaining()).await;
-    ConnectionTest::failed(NO_REGISTRY)
+    (ConnectionTest::failed(NO_REGISTRY), false)
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@ use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::principal::{Role, TokenHash};
+use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
-use tracing::info;
+use tracing::{info, warn};
 use url::Host;
 
 use super::endpoint::Endpoint;
@@ -106,13 +107,23 @@ pub(super) async fn create_upstream(
     Ok((call.upstream(&configuration, upstream.0)?, configuration))
 }
 
+/// Shorter secrets are not searched for: passwords contain them by chance, and the refusal would help to guess them.
+const OWN_SECRET_MIN: usize = 16;
+
 /// The credentials of a request. Refuses a token or key of this server: a client that reads passwords from places that others name
 /// could send one by mistake, and the upstream would receive it.
 pub(super) fn credentials(call: &Call, fields: ConnectionFields) -> Result<CredentialParams, ApiError> {
     let snapshot = call.manage.snapshots.current();
     let is_own =
         |text: &str| snapshot.tokens.presented(&TokenHash::of(text)).is_some() || call.manage.keyring.has_key(text);
-    if fields.password.as_ref().is_some_and(|password| secret_parts::any_part(password.expose(), is_own)) {
+    let own_secrets = call.manage.own_secrets.iter().map(Secret::expose).filter(|own| own.len() >= OWN_SECRET_MIN);
+    let has_own = |password: &str| {
+        secret_parts::any_part(password, is_own)
+            || own_secrets.clone().any(|own| secret_parts::has_secret(password, own))
+    };
+    if fields.password.as_ref().is_some_and(|password| has_own(password.expose())) {
+        // The refusal confirms a guess.
+        warn!(request = ?call.request, name = call.caller.name().name, "a secret of Roadstead was given as the password of an upstream: replace it unless this caller may know it");
         return Err(ApiError::field("password", "is a token or key of Roadstead itself, and is not sent to upstreams"));
     }
     CredentialParams::new(fields)

@@ -113,10 +113,12 @@ pub struct RegistryView {
     pub namespaces: HashMap<Namespace, Arc<RegistryView>>,
 }
 
-/// An upstream with its credentials decrypted.
-#[derive(Debug)]
+/// An upstream with its credentials decrypted, as the registries of one group use it.
+#[derive(Debug, Clone)]
 pub struct UpstreamView {
     pub upstream: Upstream,
+    /// That group, if it is not the owner.
+    pub guest: Option<GroupId>,
     /// The upstream's origin and the identity of its credentials.
     pub source: SourceId,
     pub sign_in: UpstreamCredentials,
@@ -197,9 +199,11 @@ impl Snapshot {
             configuration.registries.into_iter().map(|registry| (registry.id, (registry, Vec::new()))).collect();
         // Links are sorted by registry, then by position.
         for link in configuration.links {
-            if let (Some((_, linked)), Some(upstream)) = (registries.get_mut(&link.registry), views.get(&link.upstream))
+            if let (Some((registry, linked)), Some(view)) =
+                (registries.get_mut(&link.registry), views.get(&link.upstream))
             {
-                linked.push(Arc::clone(upstream));
+                let of_guest = || Arc::new(UpstreamView { guest: Some(registry.group), ..UpstreamView::clone(view) });
+                linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_guest() });
             }
         }
         let of_rule = |rule: &ClaimRule| {
@@ -234,6 +238,11 @@ impl Snapshot {
 }
 
 impl UpstreamView {
+    /// The group whose limits and circuit breakers apply, so that a guest takes nothing from the owner.
+    pub fn pulling_group(&self) -> GroupId {
+        self.guest.unwrap_or(self.upstream.group)
+    }
+
     fn has_rules(&self) -> bool {
         let settings = &self.upstream.settings;
         !settings.rules.as_slice().is_empty() || !settings.owns.patterns().is_empty()
@@ -244,6 +253,6 @@ impl UpstreamView {
         if let UpstreamCredentials::Sealed(error) = &sign_in {
             warn!(upstream = %upstream.id, %error, "the stored credentials of an upstream cannot be decrypted: nothing new is pulled from it");
         }
-        Self { source: upstream.source(), sign_in, upstream }
+        Self { source: upstream.source(), sign_in, upstream, guest: None }
     }
 }

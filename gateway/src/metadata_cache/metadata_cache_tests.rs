@@ -27,7 +27,7 @@ fn view() -> UpstreamView {
         created_at: NOW,
         updated_at: NOW,
     };
-    UpstreamView { source: upstream.source(), upstream, sign_in: UpstreamCredentials::Anonymous }
+    UpstreamView { guest: None, source: upstream.source(), upstream, sign_in: UpstreamCredentials::Anonymous }
 }
 
 #[test]

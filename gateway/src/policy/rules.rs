@@ -125,7 +125,12 @@ mod tests {
                 UpstreamSettings { owns, ..UpstreamSettings::new("a", "https://a.example".parse().unwrap()) };
             let (group, epoch, now) = (GroupId(*group), Epoch(1), Timestamp(0));
             let upstream = Upstream { id: UpstreamId(id), group, settings, epoch, created_at: now, updated_at: now };
-            Arc::new(UpstreamView { source: upstream.source(), sign_in: UpstreamCredentials::Anonymous, upstream })
+            Arc::new(UpstreamView {
+                guest: None,
+                source: upstream.source(),
+                sign_in: UpstreamCredentials::Anonymous,
+                upstream,
+            })
         };
         let registry = Registry {
             id: RegistryId(1),

@@ -246,11 +246,12 @@ impl Puller {
                         break result;
                     }
                     // While the request waited, the client may have lost its access, or the registry this upstream.
-                    permit = Box::pin(self.authorizer.authorize(pull, request, principal_out)).await?;
-                    permit = permit.for_client(client.clone(), Some(Arc::clone(&permits)));
+                    let renewed = Box::pin(self.authorizer.authorize(pull, request, principal_out)).await?;
+                    let keeps_all = permit.registry().upstreams.iter().all(|view| renewed.allows(view.upstream.id));
+                    permit = renewed.for_client(client.clone(), Some(Arc::clone(&permits)));
                     let is_allowed =
                         |response: &PullResponse| response.upstream.is_some_and(|upstream| permit.allows(upstream));
-                    if result.as_ref().map_or(true, is_allowed) {
+                    if keeps_all || result.as_ref().map_or(true, is_allowed) {
                         break result;
                     }
                 };

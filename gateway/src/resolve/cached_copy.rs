@@ -44,7 +44,8 @@ impl CachedCopy {
 
     /// This copy as the answer to a pull.
     pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
-        let age = (!matches!(status, CacheStatus::Miss | CacheStatus::Collapsed)).then(|| self.age(now));
+        let is_new = matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
+        let age = shown_age(&self.view, self.age(now)).filter(|_| !is_new);
         Resolved { manifest: self.manifest, upstream: self.view.upstream.id, status, age }
     }
 
@@ -53,6 +54,11 @@ impl CachedCopy {
         let by = self.age(now).saturating_sub(self.view.upstream.settings.validity);
         self.resolved(CacheStatus::Stale { reason, by }, now)
     }
+}
+
+/// The value of `Age`. A group that an upstream is shared with gets none: it would show when another group pulled the tag.
+pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> {
+    view.guest.is_none().then_some(age)
 }
 
 /// Whether an entry may be served at least while its upstream fails.

@@ -14,7 +14,7 @@ use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::time::Timestamp;
 use tokio_util::task::TaskTracker;
 
-use super::cached_copy::{CachedCopies, CachedCopy, FreshEntry, TagState, absence};
+use super::cached_copy::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
 use super::higher_upstreams::HigherUpstreams;
 use super::refresh_ahead::RefreshAhead;
 use super::result::{LookupKey, ResolveResult, Resolved};
@@ -85,7 +85,8 @@ impl TagResolver {
         if is_recheck_due {
             self.higher_upstreams.recheck(permit, tag, now);
         }
-        Resolved { manifest, upstream: view.upstream.id, status, age: Some(now.since(entry.checked_at)) }
+        let age = shown_age(view, now.since(entry.checked_at));
+        Resolved { manifest, upstream: view.upstream.id, status, age }
     }
 
     /// The fresh entry of a tag that was read, if its manifest is cached.

@@ -195,7 +195,8 @@ impl CircuitBreaker {
                 *faults += 1;
                 *subjects_differ |= *first_subject != permit.subject;
                 let is_threshold_reached = *faults >= limits::BREAKER_FAULTS
-                    && (*subjects_differ || matches!(fault, UpstreamFault::Connection(_)));
+                    && (*subjects_differ
+                        || matches!(fault, UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_)));
                 if is_threshold_reached || matches!(fault, UpstreamFault::RateLimited { .. }) {
                     self.open(fault, false, now);
                 }

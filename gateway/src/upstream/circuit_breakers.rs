@@ -83,7 +83,7 @@ impl SourceHealth {
 type SharedHealth = Arc<Mutex<SourceHealth>>;
 
 fn key(view: &UpstreamView) -> (GroupId, SourceId) {
-    (view.upstream.group, view.source.clone())
+    (view.pulling_group(), view.source.clone())
 }
 
 fn lock(shared: &SharedHealth) -> MutexGuard<'_, SourceHealth> {

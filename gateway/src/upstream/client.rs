@@ -17,7 +17,7 @@ use url::Url;
 
 use super::challenge::SentChallenge;
 use super::circuit_breakers::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
-use super::credential_guard::{CredentialGuard, RefusedCredentials};
+use super::credential_guard::{Account, CredentialGuard, RefusedCredentials};
 use super::deadline::Deadline;
 use super::error::{UpstreamFault, transport_fault};
 use super::forbidden_address::{ForbiddenAddress, ReferredBy};
@@ -138,6 +138,13 @@ impl UpstreamClient {
         self.breakers.refusal(view, circuit, self.clock.monotonic()).is_some()
     }
 
+    /// Notes a repository that an upstream has delivered before the start, to check its password with.
+    pub fn add_known_repository(&self, view: &UpstreamView, repository: &RepositoryName) {
+        if let Ok(repository) = view.upstream.settings.url.repository(repository) {
+            self.guard.record_repository(&Account::of(view), &repository);
+        }
+    }
+
     /// Whether requests of a group to an upstream wait for their turn.
     pub fn has_queue(&self, group: GroupId, view: &UpstreamView) -> bool {
         self.guard.has_queue(&view.source) || self.requests.has_queue(group, &view.source)
@@ -173,7 +180,7 @@ impl UpstreamClient {
     }
 
     pub(super) fn buffer(&self, view: &UpstreamView) -> Buffer {
-        Buffer::new(&self.buffers, BufferOwner::Group(view.upstream.group))
+        Buffer::new(&self.buffers, BufferOwner::Group(view.pulling_group()))
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

@@ -315,10 +315,10 @@ impl GuardedResolver {
 
     /// Whether the connection error for this URL would reveal something about an opened network. The error for a public
     /// address does not. A name that does not resolve counts as internal; otherwise, internal names could be found by
-    /// trying.
+    /// trying. Behind a proxy, the error names the proxy, and the address is unknown.
     pub(super) async fn reveals_network(&self, url: &Url, is_proxied: bool) -> bool {
         if is_proxied || self.policy.opened().is_empty() {
-            return false;
+            return is_proxied;
         }
         let addresses = tokio::time::timeout(limits::UPSTREAM_CONNECT_TIMEOUT, self.resolve_url((url, false))).await;
         let (addresses, public) =

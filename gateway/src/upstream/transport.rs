@@ -88,7 +88,7 @@ const ORIGINS_MAX: usize = 128;
 type ClientsByCa = HashMap<(Arc<str>, Option<usize>), Clients>;
 
 /// More than there are private authorities behind a gateway.
-const CLIENTS_BY_CA_MAX: usize = 1000;
+const CLIENTS_BY_CA_MAX: usize = 128;
 
 impl KeptOrigins {
     /// Whether the connection to this origin may be kept after a request.

@@ -122,7 +122,9 @@ async fn a_redirect_to_a_forbidden_address_is_not_followed() {
         assert!(blocked_requests(&world).await > before, "{inner}");
     }
     world.upstream().set_faults([]);
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest, "nothing of it is held against the upstream");
+    // As after five redirects to an unknown host.
+    world.clock.advance(roadstead_proto::domain::limits::RETRY_AFTER_DEFAULT);
+    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest, "the upstream is used again after a short pause");
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ const LEVELS: &[&[&str]] = &[
     ],
     &["meta", "image_reference", "remembered", "clock"],
     &["upstream", "metadata_cache", "startup_tasks"],
-    &["auth"],
+    &["auth", "known_repositories"],
     &["usage", "audit", "stored_objects"],
     &["fleet", "credential_alerts", "refused_sign_ins", "api"],
     &["lease"],

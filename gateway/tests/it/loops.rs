@@ -1,5 +1,7 @@
 //! Upstreams that lead back to the same cluster, directly or over another one.
 
+use roadstead_gateway::config::AnonymousPull;
+use roadstead_gateway::telemetry::Telemetry;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Fault, Kind};
 use roadstead_proto::domain::command::{Command, CreateRegistry};
@@ -7,7 +9,7 @@ use roadstead_proto::domain::registry::{GroupRef, RegistryId, UpstreamId};
 use roadstead_proto::domain::upstream::UpstreamSettings;
 use roadstead_proto::meta::MetaStore as _;
 
-use crate::world::{World, blob, eventually, manifest};
+use crate::world::{OtherGateway, World, blob, eventually, manifest};
 
 /// The address of a virtual registry for use as an upstream.
 fn registry_of(world: &World, registry: u64) -> String {
@@ -116,4 +118,26 @@ async fn the_loop_of_one_client_does_not_fail_another_that_has_joined_its_downlo
         status(&world, &path).await
     };
     assert_eq!(tokio::join!(status(&world, &path), second), (508, 200));
+}
+
+#[tokio::test]
+async fn an_upstream_does_not_get_the_access_of_local_clients() {
+    let world = World::start().await;
+    world.upstream().push("a", "x", &Image::builder(1).build());
+    let (mut config, components) = world.parts("local", Telemetry::new().unwrap());
+    config.anonymous_pull = AnonymousPull::Local;
+    let local = OtherGateway::start("local", config, components).await;
+    assert_eq!(world.get_url(&local.url(&manifest("a", "x"))).await.status, 200);
+    let (group, name) = ("other".parse().unwrap(), "other".parse().unwrap());
+    let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+    world.meta.propose(Command::CreateRegistry(create)).await.unwrap();
+    let url = format!("{}/v2/virtual_registries/container/1", local.base());
+    let settings = UpstreamSettings::new("theirs", url.parse().unwrap());
+    world.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
+    let through_upstream = format!("{}/{}", registry_of(&world, 2), manifest("a", "x"));
+    eventually("the upstream is asked", async || {
+        assert_ne!(world.get_url(&through_upstream).await.status, 200);
+        local.counted("roadstead_pulls_total", "status=\"401\"").await
+    })
+    .await;
 }

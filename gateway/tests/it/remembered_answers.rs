@@ -247,3 +247,19 @@ async fn a_page_of_a_proxy_is_not_remembered_as_a_missing_referrers_api() {
     assert_eq!(world.get_url(&referrers).await.status, 200);
     assert_eq!(world.upstream().counters().of(Kind::Referrers), 1);
 }
+
+#[tokio::test]
+async fn an_invented_name_pauses_no_account_after_a_restart() {
+    let world = world().await;
+    roadstead_proto::meta::index_entries(&*world.meta).await.unwrap();
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    let script: Script = |to, sent| match (to, sent) {
+        (To::Invented, _) | (To::Repository, "") => Reply::AskForPassword,
+        _ => Reply::Pass,
+    };
+    let (_front, gateway) = Front::start(&world, script).await;
+    for (repository, status) in [("invented", 404), ("b", 200)] {
+        assert_eq!(pull(&world, &gateway, repository).await, status, "{repository}");
+    }
+}

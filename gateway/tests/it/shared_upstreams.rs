@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::domain::command::{Command, CreateRegistry};
 use roadstead_proto::domain::registry::{RegistryId, UpstreamId};
 use roadstead_proto::meta::MetaStore as _;
@@ -100,4 +101,45 @@ async fn a_guest_far_over_its_quota_does_not_keep_the_owner_from_storing() {
     let (guests, owners) = (pull_new(&world, GUEST, "guests", 2).await, pull_new(&world, OWNER, "owners", 3).await);
     world.stop().await;
     assert!(world.is_recorded(owners.digest()).await && !world.is_recorded(guests.digest()).await);
+}
+
+#[tokio::test]
+async fn a_limit_that_a_guest_reaches_does_not_stop_the_owner() {
+    let world = with_guest(World::start().await).await;
+    world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").in_repository("limited")]);
+    let limited = format!("{}/v2/virtual_registries/container/{GUEST}/{}", world.base(), manifest("limited", "x"));
+    assert_eq!(world.get_url(&limited).await.status, 429);
+    pull_new(&world, OWNER, "a", 1).await;
+}
+
+#[tokio::test]
+async fn a_guest_does_not_learn_when_the_owner_pulled_a_tag() {
+    let world = with_guest(World::start().await).await;
+    pull_new(&world, OWNER, "a", 1).await;
+    world.clock.advance(Duration::from_secs(100));
+    for (registry, age) in [(OWNER, "100"), (GUEST, "")] {
+        let url = format!("{}/v2/virtual_registries/container/{registry}/{}", world.base(), manifest("a", "x"));
+        assert_eq!(world.get_url(&url).await.header("age"), age);
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_another_group_does_not_repeat_a_request() {
+    let world = World::start().await;
+    let image = pushed(&world, "a", 1, &[1000]);
+    world.upstream().set_faults([Fault::new(Effect::Hold).times(1)]);
+    let change = async {
+        world.upstream().wait_for(|counters| counters.total() > 0).await;
+        let (group, name) = ("other".parse().unwrap(), "other".parse().unwrap());
+        let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+        world.meta.propose(Command::CreateRegistry(create)).await.unwrap();
+        let url = format!("{}/v2/virtual_registries/container/2/{}", world.base(), manifest("a", "x"));
+        let before = format!("{}/v2/virtual_registries/container/3/{}", world.base(), manifest("a", "x"));
+        let unknown = world.get_url(&before).await.message().replace('3', "2");
+        eventually("the gateway knows the registry", async || world.get_url(&url).await.message() != unknown).await;
+        world.upstream().release();
+    };
+    let layer = blob("a", image.layers()[0].digest());
+    assert_eq!(tokio::join!(world.head(&layer), change).0.status, 200);
+    assert_eq!(world.upstream().counters().of(Kind::BlobHead), 1);
 }

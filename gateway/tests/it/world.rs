@@ -369,6 +369,7 @@ impl World {
             public_url: None,
             trusted_proxies: self.trusted_proxies.clone(),
             quotas: self.quotas,
+            own_secrets: vec![Secret::new("the-key-of-the-bucket")],
             mirror_registry: self.mirror,
             manifest_memory: 1 << 20,
             spool_dir: self.folder.path().join("spool"),

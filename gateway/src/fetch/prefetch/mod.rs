@@ -141,7 +141,7 @@ impl Prefetcher {
         let Some(view) = permit.registry().upstream(upstream) else { return };
         let (permit, since) = (permit.at(view), self.clock.monotonic());
         for blob in plan::plan(manifest) {
-            let Some(place) = self.queue.try_take(&view.upstream.group) else {
+            let Some(place) = self.queue.try_take(&view.pulling_group()) else {
                 self.count("full");
                 continue;
             };
@@ -172,7 +172,7 @@ impl Prefetcher {
     /// Waits until the prefetch may start, and then runs it.
     async fn run(&self, queued: &QueuedBlob) -> &'static str {
         let turn = async {
-            let permit = self.running.take(&queued.view.upstream.group).await;
+            let permit = self.running.take(&queued.view.pulling_group()).await;
             self.fills.quiet().await;
             permit
         };
@@ -193,7 +193,7 @@ impl Prefetcher {
         if !is_available || self.is_in_the_way(PrefetchPause::Upstream(view.upstream.id), now) {
             return "upstream_failing";
         }
-        if self.is_in_the_way(PrefetchPause::Keeping(view.upstream.group), now) {
+        if self.is_in_the_way(PrefetchPause::Keeping(view.pulling_group()), now) {
             return "store_failing";
         }
         let fill = match self.start(permit, view, blob).await {
@@ -217,7 +217,7 @@ impl Prefetcher {
             FillState::AlreadyStored(_) => "stored",
             FillState::NotHere(_) => "not_here",
             FillState::Verified { .. } => {
-                self.avoid(PrefetchPause::Keeping(view.upstream.group), PREFETCH_STORE_PAUSE);
+                self.avoid(PrefetchPause::Keeping(view.pulling_group()), PREFETCH_STORE_PAUSE);
                 "not_stored"
             }
             // The lease holder stores the blob for all gateways.
@@ -225,7 +225,7 @@ impl Prefetcher {
             FillState::Failed(failure) => {
                 debug!(digest = %blob.digest, upstream = %view.upstream.id, failure = failure.detail(), "a prefetch failed");
                 if matches!(failure, FillError::Spool(_)) {
-                    self.avoid(PrefetchPause::Keeping(view.upstream.group), PREFETCH_STORE_PAUSE);
+                    self.avoid(PrefetchPause::Keeping(view.pulling_group()), PREFETCH_STORE_PAUSE);
                 }
                 if let FillError::Upstream { fault, .. } = failure {
                     let pause = fault.retry_after().unwrap_or_default().max(limits::FAULT_TTL);

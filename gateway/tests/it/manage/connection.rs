@@ -253,3 +253,14 @@ async fn invalid_connection_tests_are_refused() {
     office.reader().post(&path, half).await.malformed(all_or_none);
     office.reader().post(&of_group("2", "upstreams/test"), json!({ "url": "http://127.0.0.1:1" })).await.not_found();
 }
+
+#[tokio::test]
+async fn the_audit_log_does_not_show_what_only_an_admin_learns_from_a_test() {
+    let office = ManagementWorld::open().await;
+    office.world.upstream().stop().await;
+    let tested = office.admin().post(&v4("upstreams/1/test"), json!({})).await.body;
+    assert!(tested["result"].as_str().unwrap().contains("Connection failed"), "{tested}");
+    let recorded = async || office.maintainer().get("/api/v1/audit?kind=change").await.body.to_string();
+    crate::world::eventually("the test is in the audit log", async || recorded().await.contains("Error:")).await;
+    assert!(!recorded().await.contains("Connection failed"));
+}

@@ -81,3 +81,25 @@ async fn invalid_tokens_are_refused() {
     assert_eq!(named.body["expires_at"], "2100-01-01T00:00:00.000Z");
     post("role", json!("admin")).await.refused("name", "has already been taken");
 }
+
+#[tokio::test]
+async fn a_token_that_is_revoked_while_its_request_arrives_changes_nothing() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let office = ManagementWorld::open().await;
+    let body = json!({ "name": "late", "role": "reader", "group_id": 1 }).to_string();
+    let mut client = tokio::net::TcpStream::connect(office.world.base().trim_start_matches("http://")).await.unwrap();
+    let head = format!(
+        "POST /api/v1/tokens HTTP/1.1\r\nhost: localhost\r\nprivate-token: rst_maintainer\r\nexpect: 100-continue\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
+    client.write_all(head.as_bytes()).await.unwrap();
+    // The gateway asks for the body after it has checked the token.
+    client.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
+    assert_eq!(office.admin().delete("/api/v1/tokens/2").await.status, 204);
+    client.write_all(body.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    client.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 401");
+}

@@ -212,6 +212,8 @@ async fn tokens_of_the_server_are_no_passwords() {
     let reason = "is a token or key of Roadstead itself, and is not sent to upstreams";
     office.maintainer().patch(&v4("upstreams/1"), account.clone()).await.refused("password", reason);
     office.reader().post(&v4("upstreams/1/test"), account).await.refused("password", reason);
+    let account = json!({ "username": "robot", "password": "the-key-of-the-bucket" });
+    office.maintainer().patch(&v4("upstreams/1"), account).await.refused("password", reason);
 }
 
 #[tokio::test]

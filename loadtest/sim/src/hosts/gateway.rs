@@ -118,6 +118,7 @@ pub(crate) async fn components(
 pub(crate) fn config(name: &str, storage: StorageSettings) -> Config {
     Config {
         gateway: GatewayId(name.to_owned()),
+        own_secrets: Vec::new(),
         region: RegionId::default_region(),
         peer_address: Some(format!("{name}:{PEER_PORT}")),
         anonymous_pull: AnonymousPull::On,
