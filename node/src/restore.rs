@@ -3,6 +3,9 @@
 //! The result is the data directory of a single member whose log begins behind the snapshot. The rows are loaded when
 //! the member starts, as after a snapshot installation that a crash interrupted. The group gets a new name, so that
 //! members of the old group that still run do not accept its messages.
+//!
+//! Gateways and clients remember what the old group did after the snapshot. So the new group assigns no revision and no id that
+//! the old one may have assigned, and knows no session or lease. Both also hold for a second restore of the same snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -10,6 +13,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use openraft::BasicNode;
+use roadstead_proto::domain::row::Counters;
+use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::state::table::Table;
+use roadstead_proto::wire::Record as _;
 
 use crate::directory::create_private;
 use crate::group_name::new_name;
@@ -23,9 +30,15 @@ use crate::store::keys::LOG_FILE;
 use crate::store::marker::{self, Marker};
 use crate::store::state::AppliedState;
 
-/// How far the new group's first revision is ahead of the snapshot: more commands than a group applies between two
-/// backups (a thousand a second for a month and a half).
+/// More commands than a group applies in a millisecond.
+const REVISIONS_PER_MILLISECOND: u64 = 100;
+/// How far the new group's first revision is ahead of the snapshot if the clock is behind: more commands than a group applies
+/// between two backups (a thousand a second for a month and a half).
 const RESTORE_GAP: u64 = 1 << 32;
+/// More registries, upstreams or tokens than a group creates in a second, on average.
+const IDS_PER_SECOND: u64 = 10;
+/// Ids that are skipped whatever the age of the snapshot is, for bursts and for a clock that is behind.
+const ID_GAP: u64 = 10_000;
 
 /// Why the restore failed.
 #[derive(Debug, thiserror::Error)]
@@ -54,10 +67,16 @@ pub enum RestoreError {
 ///
 /// # Errors
 /// Returns an error if the directory is not empty, the snapshot is incomplete, or a file cannot be read or written.
-pub fn restore(directory: &Path, file: &Path, node_id: u64, address: &str) -> Result<String, RestoreError> {
+pub fn restore(
+    directory: &Path,
+    file: &Path,
+    node_id: u64,
+    address: &str,
+    now: Timestamp,
+) -> Result<String, RestoreError> {
     let failed = |source| RestoreError::Directory { directory: directory.to_owned(), source };
     let open = || File::open(file).and_then(Reader::open);
-    let applied = first_position(with_path(file, || check(open()?)).map_err(RestoreError::Snapshot)?);
+    let applied = first_position(with_path(file, || check(open()?)).map_err(RestoreError::Snapshot)?, now);
     if directory.exists() && std::fs::read_dir(directory).map_err(failed)?.next().is_some() {
         return Err(RestoreError::NotEmpty { directory: directory.to_owned() });
     }
@@ -65,7 +84,10 @@ pub fn restore(directory: &Path, file: &Path, node_id: u64, address: &str) -> Re
     let membership = single_member(applied, node_id, address).map_err(failed)?;
     let applied_state = AppliedState { applied: Some(applied.to_message()), membership: Some(membership.to_message()) };
     let rows = open().map_err(RestoreError::Snapshot)?;
-    Snapshots::open(directory).and_then(|snapshots| snapshots.rewrite(rows, &applied_state)).map_err(failed)?;
+    let restored = |key: &[u8], value| restored_value(key, value, now);
+    Snapshots::open(directory)
+        .and_then(|snapshots| snapshots.rewrite(rows, &applied_state, restored))
+        .map_err(failed)?;
     LogFile::create_after(&Disk::plain(), directory, applied)
         .and_then(|()| new_name())
         .and_then(|cluster| {
@@ -85,9 +107,47 @@ fn check(mut rows: Reader) -> io::Result<LogId> {
 
 /// The log position where the new group begins: behind every revision that the old group can have reached since the
 /// snapshot. Clients that have seen later revisions of the old group reload everything, and no fencing token is granted
-/// twice.
-fn first_position(applied: LogId) -> LogId {
-    LogId { index: applied.index.saturating_add(RESTORE_GAP), ..applied }
+/// twice. The position follows the clock, so that it is also behind the revisions of groups that were restored earlier.
+fn first_position(applied: LogId, now: Timestamp) -> LogId {
+    let by_clock = now.0.saturating_mul(REVISIONS_PER_MILLISECOND);
+    let is_plausible = by_clock > applied.index.max(RESTORE_GAP);
+    LogId { index: if is_plausible { by_clock } else { applied.index.saturating_add(RESTORE_GAP) }, ..applied }
+}
+
+/// The value of a row in the new group, or `None` if the row is left out. `key` begins with the id of the table.
+fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Option<Vec<u8>>> {
+    match key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id))) {
+        // A gateway would keep its session alive, and with it the leases that it has released since the snapshot.
+        Some(Table::Sessions | Table::Leases) => Ok(None),
+        Some(Table::Counters) => {
+            let counters = Counters::decode(&value).map_err(|error| damaged(error.to_string()))?;
+            Ok(Some(skip_ids(counters, now).encode()))
+        }
+        _ => Ok(Some(value)),
+    }
+}
+
+/// Skips the ids that may have been assigned since the snapshot. Issued JWTs name tokens, claim rules and signing keys by id,
+/// image names contain the id of a registry, and settings those of groups and upstreams.
+fn skip_ids(mut counters: Counters, now: Timestamp) -> Counters {
+    // The first gateway creates the first configuration only while no registry was ever created.
+    if counters.last_registry == 0 {
+        return counters;
+    }
+    let gap = ID_GAP + now.since(counters.now).as_secs() * IDS_PER_SECOND;
+    for last in [
+        &mut counters.last_group,
+        &mut counters.last_registry,
+        &mut counters.last_upstream,
+        &mut counters.last_link,
+        &mut counters.last_token,
+        &mut counters.last_signing_key,
+        &mut counters.last_identity_provider,
+        &mut counters.last_claim_rule,
+    ] {
+        *last = last.saturating_add(gap);
+    }
+    counters
 }
 
 fn single_member(applied: LogId, node: u64, address: &str) -> io::Result<StoredMembership> {

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::wire::pb::admin::v1::SnapshotRequest;
 
 use super::call::{Admin, CallError};
@@ -74,13 +75,14 @@ pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<S
 pub(super) fn restore(restore: &Restore) -> Result<String, BackupError> {
     let Restore { snapshot, data_dir, node_id, address } = restore;
     progress(format_args!("reading {}", snapshot.display()));
-    let cluster = roadstead_node::restore(data_dir, snapshot, *node_id, &address.to_string())?;
+    let cluster = roadstead_node::restore(data_dir, snapshot, *node_id, &address.to_string(), SystemClock.now())?;
     let data_dir = shell_word(data_dir);
     Ok(format!(
         "Created {data_dir} for cluster {cluster}, with node {node_id} as its only member.\n\n\
          Next, start this node, and add other nodes with empty data directories:\n\n  \
          roadstead node --node-id {node_id} --data-dir {data_dir} --address {address} ...\n  \
-         roadstead cluster add --node {address} --id NUMBER --address HOST:PORT\n"
+         roadstead cluster add --node {address} --id NUMBER --address HOST:PORT\n\n\
+         Tokens that were revoked or replaced since the snapshot are valid again: check `roadstead token list`.\n"
     ))
 }
 

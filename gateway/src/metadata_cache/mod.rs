@@ -242,12 +242,11 @@ impl MetadataCache {
             if let (Some(access), false) = (&access, response.elsewhere.is_empty()) {
                 lookup.elsewhere.with_access.push((Arc::clone(view), access.clone()));
             }
-            if let (Some(access), Some(location)) = (access, response.location)
-                && unreadable.is_none()
-            {
+            if let (Some(access), Some(location)) = (access, response.location) {
                 let content = AccessibleContent { access, location: Some(location) };
+                // Also kept if the object is unreadable, because the download that replaces it has to name it.
                 self.insert_if_current(generation, view, repository, digest, content.clone());
-                lookup.known.push((Arc::clone(view), content));
+                lookup.known.extend(unreadable.is_none().then(|| (Arc::clone(view), content)));
             } else if row.may_share && response.location.is_some() && unreadable.is_none() {
                 lookup.may_share.push(row.upstream);
             }

@@ -10,6 +10,7 @@
 //! | [`machine`] | applies committed entries: how many at once, after how many a checkpoint follows; installs snapshots |
 //! | [`compaction`] | when the log is compacted into a snapshot |
 //! | [`snapshot`] | the snapshot file: its format, how it is written and exported, how damage is detected |
+//! | `sync_guard` | how many bytes of a new snapshot may be unsynced |
 //! | [`network`] | calls to other members: their address, timeouts, when a stalled snapshot transfer is aborted |
 //! | [`wire`] | raft's messages between members to and from protobuf |
 //!
@@ -24,6 +25,7 @@ pub(crate) mod log_file;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod snapshot;
+mod sync_guard;
 pub(crate) mod wire;
 pub(crate) mod writer;
 

@@ -5,7 +5,7 @@
 //! it is complete and synced. A transfer of the old file keeps it open.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,6 +15,7 @@ use roadstead_proto::wire::pb::raft::v1 as pb;
 use sha2::{Digest, Sha256};
 
 use super::codec::StoredValue;
+use super::sync_guard::SyncGuard;
 use super::{LogId, Snapshot, SnapshotMeta, StoredMembership};
 use crate::store::files::{damaged, failed, replace};
 use crate::store::keys::{PART_SUFFIX, SNAPSHOT_FILE, SNAPSHOT_FORMAT};
@@ -89,13 +90,19 @@ impl Snapshots {
         self.current()?.ok_or_else(|| damaged("the snapshot that was just written is missing"))
     }
 
-    /// Writes the rows of another snapshot with a different header, as the first snapshot of this directory.
-    pub(crate) fn rewrite(&self, mut rows: Reader, applied_state: &AppliedState) -> io::Result<()> {
+    /// Writes the rows of another snapshot with a different header, as the first snapshot of this directory. `map`
+    /// returns the new value of a row, or `None` to leave it out.
+    pub(crate) fn rewrite(
+        &self,
+        mut rows: Reader,
+        applied_state: &AppliedState,
+        map: impl Fn(&[u8], Vec<u8>) -> io::Result<Option<Vec<u8>>>,
+    ) -> io::Result<()> {
         let part = self.new_part()?;
         let mut writer = RecordWriter::new(SyncGuard::buffered(&part.file));
         writer.write(header_record(applied_state))?;
         while let Some((key, value)) = rows.next_row()? {
-            writer.write(row_record(&key, &value))?;
+            map(&key, value)?.map_or(Ok(()), |value| writer.write(row_record(&key, &value)))?;
         }
         writer.finish()?.flush()?;
         part.file.sync_all()?;
@@ -197,38 +204,6 @@ fn meta_of(applied_state: &AppliedState) -> io::Result<SnapshotMeta> {
             .transpose()?
             .unwrap_or_default(),
     })
-}
-
-/// Most bytes of a new snapshot that may be unsynced. On some file systems an fsync of the log also waits for all other
-/// unsynced data, and a proposal waits for that fsync.
-const UNSYNCED_BYTES_MAX: usize = 4 << 20;
-
-/// Writes to a file and syncs it often enough to stay below [`UNSYNCED_BYTES_MAX`].
-struct SyncGuard<'a> {
-    file: &'a File,
-    unsynced: usize,
-}
-
-impl<'a> SyncGuard<'a> {
-    fn buffered(file: &'a File) -> BufWriter<Self> {
-        BufWriter::with_capacity(1 << 20, Self { file, unsynced: 0 })
-    }
-}
-
-impl Write for SyncGuard<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.unsynced += written;
-        if self.unsynced >= UNSYNCED_BYTES_MAX {
-            self.file.sync_data()?;
-            self.unsynced = 0;
-        }
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
 }
 
 /// Writes records, and counts and hashes them.

@@ -1,11 +1,22 @@
 //! Exporting the metadata to a file, and restoring a new group from it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use roadstead_node::{Formation, RestoreError, restore};
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::domain::command::Command;
+use roadstead_proto::domain::entry::EntryRef;
 use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::domain::fleet::{Registration, Report};
+use roadstead_proto::domain::image::Reference;
+use roadstead_proto::domain::lease::{AcquireRequest, Acquired, GatewayId, LeaseKey};
 use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::{MetaError, MetaStore as _};
+use roadstead_proto::domain::refusal::Refusal;
+use roadstead_proto::domain::registry::{RegionId, RegistryId, TokenId};
+use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::upstream::UpstreamSettings;
+use roadstead_proto::meta::{Leases as _, MetaError, MetaStore as _};
 use roadstead_proto::wire::pb::admin::v1 as pb;
 
 use crate::net::Net;
@@ -33,7 +44,7 @@ async fn a_group_is_restored_from_a_snapshot_of_another_and_grows() {
     let old = net.node(1).status().applied.expect("something is applied");
 
     let mut new = Net::new();
-    let cluster = restore(&new.directory(5), &file, 5, "somewhere:1").expect("it is restored");
+    let cluster = restore(&new.directory(5), &file, 5, "somewhere:1", SystemClock.now()).expect("it is restored");
     assert_ne!(Some(cluster.as_str()), net.node(1).cluster(), "the new group has its own name");
     new.start(5).await;
     new.node(5).ready().await.expect("it leads");
@@ -59,17 +70,76 @@ async fn a_used_directory_and_an_incomplete_snapshot_are_refused() {
     let net = Net::group(1).await;
     bootstrap(&net.meta(1)).await;
     let file = export(&net).await;
-    let used = restore(&net.directory(1), &file, 1, "somewhere:1");
+    let used = restore(&net.directory(1), &file, 1, "somewhere:1", SystemClock.now());
     assert!(matches!(used, Err(RestoreError::NotEmpty { .. })), "{used:?}");
     let whole = std::fs::read(&file).expect("the file");
     for length in [0, 1, whole.len() / 2, whole.len() - 1] {
         std::fs::write(&file, &whole[..length]).expect("a shorter file");
-        let truncated = restore(&net.directory(9), &file, 9, "somewhere:1");
+        let truncated = restore(&net.directory(9), &file, 9, "somewhere:1", SystemClock.now());
         assert!(matches!(truncated, Err(RestoreError::Snapshot(_))), "{length}: {truncated:?}");
         assert!(!net.directory(9).exists());
     }
     let mut damaged = whole.clone();
     damaged[whole.len() / 2] ^= 1;
     std::fs::write(&file, damaged).expect("a damaged file");
-    assert!(restore(&net.directory(9), &file, 9, "somewhere:1").is_err());
+    assert!(restore(&net.directory(9), &file, 9, "somewhere:1", SystemClock.now()).is_err());
+}
+
+/// A running group whose only member, node 1, was restored at this time.
+async fn restored(file: &Path, now: Timestamp) -> Net {
+    let mut net = Net::new();
+    restore(&net.directory(1), file, 1, "somewhere:1", now).expect("it is restored");
+    net.start(1).await;
+    net.node(1).ready().await.expect("it leads");
+    net
+}
+
+/// Creates a token. Returns its id, and the revision afterwards.
+async fn new_token(net: &Net) -> (TokenId, Revision) {
+    put_token(&net.meta(1), "new").await.expect("a write");
+    let configuration = net.meta(1).configuration(Consistency::Linearizable).await.expect("a read");
+    (configuration.tokens.last().expect("a token").id, configuration.revision)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_id_and_no_revision_is_assigned_again_after_one_restore_or_two() {
+    let net = Net::group(1).await;
+    bootstrap(&net.meta(1)).await;
+    let (file, now) = (export(&net).await, SystemClock.now());
+    let lost = new_token(&net).await;
+    let first = new_token(&restored(&file, now).await).await;
+    assert!(first.0 > lost.0 && first.1 > lost.1, "{first:?} after {lost:?}");
+    let second = new_token(&restored(&file, now.after(Duration::from_secs(10))).await).await;
+    assert!(second.0 > first.0 && second.1 > first.1, "{second:?} after {first:?}");
+    let without_clock = new_token(&restored(&file, Timestamp(0)).await).await;
+    assert!(without_clock.0 > lost.0 && without_clock.1 > lost.1, "{without_clock:?} after {lost:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sessions_and_leases_of_a_snapshot_are_not_restored() {
+    let net = Net::group(1).await;
+    bootstrap(&net.meta(1)).await;
+    let settings = UpstreamSettings::new("hub", "https://hub.example".parse().expect("a URL"));
+    net.meta(1)
+        .propose(Command::CreateUpstream { registry: RegistryId(1), settings, at_most: 1 })
+        .await
+        .expect("an upstream");
+    let upstream = net.meta(1).configuration(Consistency::Linearizable).await.expect("a read").upstreams.remove(0);
+    let (repository, reference) = ("a".parse().expect("a name"), Reference::Tag("1".parse().expect("a tag")));
+    let entry = EntryRef { upstream: upstream.id, repository, reference };
+    let acquire = async |net: &Net, gateway: &str| {
+        let (gateway, region) = (GatewayId(gateway.to_owned()), RegionId::default_region());
+        let registration =
+            Registration { gateway, region: region.clone(), address: String::new(), version: String::new() };
+        let session = net.meta(1).open_session(&registration).await.expect("a session");
+        let (key, entry) = (LeaseKey::Manifest(entry.clone()), entry.clone());
+        let request = AcquireRequest { session, key, entry, upstream_epoch: upstream.epoch, region, unreadable: None };
+        (session, net.meta(1).acquire(request).await.expect("an answer"))
+    };
+    let (session, _) = acquire(&net, "a").await;
+
+    let new = restored(&export(&net).await, SystemClock.now()).await;
+    assert_eq!(new.meta(1).keep_alive(session, &Report::default()).await.err(), Some(Refusal::NoSession.into()));
+    let (_, acquired) = acquire(&new, "b").await;
+    assert!(matches!(acquired, Acquired::Granted(_)), "{acquired:?}");
 }

@@ -6,12 +6,14 @@
 //! | `together.rs` | three nodes and two gateways serve one image, downloaded once |
 //! | `members.rs` | adding and removing nodes |
 //! | `refusals.rs` | refused commands and their error messages |
+//! | `restore.rs` | a gateway that keeps running while its cluster is restored |
 //! | `revocation.rs` | a token that is revoked at one gateway is refused by the other |
 //! | `docs.rs` | the commands of the operator's documentation |
 
 mod docs;
 mod members;
 mod refusals;
+mod restore;
 mod revocation;
 mod together;
 pub(crate) mod world;
