@@ -11,7 +11,7 @@
 //! | `registry.rs` | `registry`: list, create, show, update, delete, purge |
 //! | `upstream/` | `upstream`: list, add, update, delete, test, and its place in the lookup order |
 //! | `rules.rs` | the text form of a rule, such as `deny internal/**`, and files with rules |
-//! | `token.rs` | `token`: list, create (role `reader` by default), revoke |
+//! | `token.rs` | `token`: list, create (role `reader` by default), revoke; rotate the admin token |
 //! | `key.rs` | `key`: secret keys and signing keys |
 //! | `cache.rs` | `cache`: list (100 entries by default), delete, du, explain |
 //! | `warm.rs` | `cache warm`: images in lists, compose files and Kubernetes manifests |
@@ -90,7 +90,7 @@ pub(crate) enum Command {
     /// Create, show, change, test, order and delete upstreams
     #[command(after_help = AFTER_HELP)]
     Upstream(Of<upstream::Command>),
-    /// Create, list and revoke tokens
+    /// Create, list and revoke tokens, and replace the admin token
     #[command(after_help = AFTER_HELP)]
     Token(Of<token::Command>),
     /// Manage the keys that encrypt secrets, and those that sign tokens
@@ -205,6 +205,8 @@ pub(crate) enum ClientError {
     /// The connection test failed.
     #[error("the connection test failed: {0}")]
     ConnectionTest(String),
+    #[error("cannot open {} for the new token; the admin token is unchanged", path.display())]
+    TokenFile { path: PathBuf, source: std::io::Error },
     #[error("cannot generate a key")]
     Key(#[source] SealError),
     #[error("{failed} of {number} images could not be downloaded")]

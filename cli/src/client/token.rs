@@ -1,14 +1,19 @@
 //! `roadstead token`.
 
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
 use reqwest::Method;
 use roadstead_gateway::api::{NewToken, Role, Token, TokenFields};
 use serde_json::json;
 
-use super::ClientError;
 use super::api::{Api, Received};
 use super::arguments::{named, seconds};
 use super::find::{Named, number};
 use super::output::{Column, CommandOutput, cell, time, time_or};
+use super::{ClientError, progress};
 use crate::written::DurationText;
 
 const TOKENS: &str = "/api/v1/tokens";
@@ -57,6 +62,12 @@ pub(crate) enum Command {
         /// Its number or name
         token: String,
     },
+    /// Replace the admin token; the previous one is never accepted again
+    Rotate {
+        /// Write the new token to this file instead of showing it
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
 }
 
 pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
@@ -83,7 +94,39 @@ pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, Cl
             api.delete(format!("revoke token {token}"), &format!("{TOKENS}/{token}")).await?;
             CommandOutput::new(format!("Revoked token {token}.\n"), json!({"revoked": token}))
         }
+        Command::Rotate { out } => rotate(api, out.as_deref()).await?,
     })
+}
+
+async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientError> {
+    // Opened first, so that the token stays if the file cannot be written. It is written in place, which keeps its owner.
+    let open = |path: &Path| {
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
+        file.map_err(|source| ClientError::TokenFile { path: path.to_owned(), source })
+    };
+    let file = out.map(open).transpose()?;
+    let created: Received<NewToken> =
+        api.change("replace the admin token", Method::POST, "/api/v1/admin_token", &json!({})).await?;
+    if let Some((path, file)) = out.zip(file) {
+        match overwrite(file, &created.token) {
+            Ok(()) => {
+                let text = format!("Replaced the admin token. The new one is in {}.\n", path.display());
+                return Ok(CommandOutput::new(
+                    text,
+                    json!({"id": created.common.id, "file": path.display().to_string()}),
+                ));
+            }
+            Err(error) => progress(format_args!("cannot write {}: {error}; store the token yourself", path.display())),
+        }
+    }
+    let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
+    Ok(CommandOutput::one(&NEW_COLUMNS, created).and(&text))
+}
+
+fn overwrite(mut file: File, token: &str) -> io::Result<()> {
+    file.set_len(0)?;
+    writeln!(file, "{token}")?;
+    file.sync_all()
 }
 
 const COLUMNS: [Column<Token>; 7] = [

@@ -83,11 +83,11 @@ async fn with_quorum(
     // Another gateway may have stored the first configuration in the meantime.
     secret_key::prove(credentials.keyring, &configured.configuration, || credentials.key_origin.to_owned())?;
     if let Some(token) = credentials.token {
-        if configure::replaced(&configured.configuration, token).is_some() {
-            let warning = "the admin token of this gateway replaces the stored one: set the same token on all gateways";
-            configured.warnings.push(warning.to_owned());
-        }
-        configure::put_admin_token(meta, &configured.configuration, token).await?;
+        let replaces = configure::has_other_admin_token(&configured.configuration, token).then(|| {
+            "the admin token of this gateway has replaced the stored one, which is never accepted again: set the new one on all \
+             gateways".to_owned()
+        });
+        configured.warnings.extend(configure::put_admin_token(meta, token).await?.or(replaces));
     }
     Ok(configured)
 }
@@ -107,6 +107,11 @@ async fn without_quorum(
     let mut warnings = vec![format!(
         "the nodes have no quorum ({error}): this gateway uses the configuration of one node, and changes nothing"
     )];
+    if credentials.token.is_some_and(|token| configure::has_other_admin_token(&configuration, token)) {
+        let warning = "the admin token of this gateway is not the stored one, and is not accepted: if it is a new one, restart this \
+                       gateway when the nodes have a quorum";
+        warnings.push(warning.to_owned());
+    }
     warnings.extend(configure::settings_without_effect(credentials.settings, &configuration));
     Ok(Configured { configuration, warnings })
 }

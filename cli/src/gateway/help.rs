@@ -17,7 +17,7 @@ An option overrides its environment variable, and a variable overrides the confi
 pub(crate) const AFTER_LONG_HELP: &str = "\
 Environment:
   ROADSTEAD_SECRET_KEY   key that encrypts upstream passwords, 64 hexadecimal digits; the same on all gateways
-  ROADSTEAD_ADMIN_TOKEN  admin token, the same on all gateways that set it; without it, the stored one applies
+  ROADSTEAD_ADMIN_TOKEN  admin token; a new one replaces the stored one for good; without it, the stored one applies
   RUST_LOG               log filter, such as `debug` or `info,roadstead_gateway=debug`
   HTTPS_PROXY, HTTP_PROXY, ALL_PROXY, NO_PROXY  proxies for connections to upstreams
 

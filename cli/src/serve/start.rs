@@ -148,7 +148,7 @@ async fn secure(
     let Configured { configuration, warnings: of_configuration } =
         configure::configure(meta, stored, settings, &key.keyring, settings.admin_token.as_ref()).await?;
     let mut token = admin_token::obtain(&directory.admin_token(), settings.admin_token.as_ref())?;
-    configure::put_admin_token(meta, &configuration, &token.token).await?;
+    token.warnings.extend(configure::put_admin_token(meta, &token.token).await?);
     let mut warnings = Vec::from_iter(key.warning.clone());
     warnings.extend(of_configuration);
     warnings.append(&mut token.warnings);

@@ -2,13 +2,12 @@
 
 use roadstead_gateway::seal::{Keyring, SealError};
 use roadstead_gateway::secret_parts::any_part;
-use roadstead_proto::domain::command::{Command, PutToken};
+use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::object::{DEFAULT_GROUP, ImageOwner};
-use roadstead_proto::domain::principal::{Role, Token, TokenHash};
+use roadstead_proto::domain::principal::TokenHash;
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::refusal::Refusal;
-use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::Upstream;
 use roadstead_proto::meta::{MetaError, MetaStore};
@@ -17,9 +16,6 @@ use super::first_start;
 use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
 use crate::written::ProtectedImages;
-
-/// Name under which a start stores the admin token.
-const ADMIN_TOKEN_NAME: &str = "admin";
 
 /// The stored configuration.
 #[derive(Debug)]
@@ -96,41 +92,27 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     mirror.into_iter().chain(unowned).chain(shares).collect()
 }
 
-/// The group that the first start created. It has the lowest number and is never deleted. The first registry may belong
-/// to another group by now, and a token is looked up by its name within its group.
-fn first_group(configuration: &Configuration) -> Option<GroupId> {
-    configuration.groups.iter().map(|group| group.id).min()
-}
-
-/// Stores the admin token. It replaces an earlier one of the same name, and everything that was issued for that.
-pub(crate) async fn put_admin_token(
-    meta: &dyn MetaStore,
-    configuration: &Configuration,
-    token: &Secret,
-) -> Result<(), ConfigureError> {
-    let group = first_group(configuration).ok_or(ConfigureError::NoGroup)?;
-    // Login tokens name the number of a token, so the new one needs another number.
-    if let Some(replaced) = replaced(configuration, token) {
-        match meta.propose(Command::RevokeToken(replaced.id)).await {
-            // Another gateway was faster.
-            Ok(_) | Err(MetaError::Refused(Refusal::NoToken(_))) => {}
-            Err(error) => return Err(error.into()),
+/// Stores the admin token of this process. It replaces the stored one for good, with everything that was issued for that. Returns
+/// a warning if the token is refused; the stored one then stays.
+pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Result<Option<String>, ConfigureError> {
+    let reason = match meta.propose(Command::SetAdminToken(TokenHash::of(token.expose()))).await {
+        Ok(_) => return Ok(None),
+        Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is not accepted",
+        Err(MetaError::Refused(Refusal::TokenTaken)) => {
+            "is the value of another token, and does not become the admin token"
         }
-    }
-    let put = PutToken {
-        name: ADMIN_TOKEN_NAME.to_owned(),
-        hash: TokenHash::of(token.expose()),
-        group,
-        role: Role::Admin,
-        expires_at: None,
+        Err(MetaError::Refused(Refusal::NoGroup(_))) => return Err(ConfigureError::NoGroup),
+        Err(error) => return Err(error.into()),
     };
-    meta.propose(Command::PutToken(put)).await?;
-    Ok(())
+    let warning = format!(
+        "the admin token of this process {reason}: set the current admin token in its place, or a new random one, which \
+         then replaces the current one"
+    );
+    tracing::warn!("{warning}");
+    Ok(Some(warning))
 }
 
-/// The stored admin token, if it differs from this one.
-pub(crate) fn replaced<'a>(configuration: &'a Configuration, token: &Secret) -> Option<&'a Token> {
-    let hash = TokenHash::of(token.expose());
-    let is_it = |stored: &&Token| stored.name == ADMIN_TOKEN_NAME && Some(stored.group) == first_group(configuration);
-    configuration.tokens.iter().filter(is_it).find(|stored| stored.hash != hash)
+/// Whether another admin token than this one is stored.
+pub(crate) fn has_other_admin_token(configuration: &Configuration, token: &Secret) -> bool {
+    configuration.admin_token().is_some_and(|stored| stored.hash != TokenHash::of(token.expose()))
 }

@@ -63,7 +63,7 @@ async fn upstreams_that_differ_from_the_stored_ones_cause_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_from_the_environment_overrides_the_stored_one() {
+async fn a_new_admin_token_replaces_the_stored_one_for_good() {
     let world = World::new().await;
     let given = "rst_a_token_of_the_operators_own_making";
     let serve = |token: Option<&str>| {
@@ -99,8 +99,9 @@ async fn a_token_from_the_environment_overrides_the_stored_one() {
     let third = serve(Some(given));
     let line = third.printed_line("  Admin token");
     assert!(line.ends_with("admin-token is not used"), "{line}");
-    assert!(accepted(&third, given).await);
-    assert!(!accepted(&third, &made).await);
+    assert!(!accepted(&third, given).await);
+    assert!(accepted(&third, &made).await);
+    assert!(third.printed_line("Warning: ").contains("was replaced or revoked"));
     assert_eq!(world.admin_token(), made);
     third.stop();
 }

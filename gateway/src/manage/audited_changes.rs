@@ -2,6 +2,7 @@
 
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::outcome::Outcome;
+use roadstead_proto::domain::principal::ADMIN_TOKEN_NAME;
 use roadstead_proto::domain::registry::{GroupId, LinkId, RegistryId, UpstreamId};
 use roadstead_proto::domain::upstream::Origin;
 
@@ -87,6 +88,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
             };
             plain("token.create", "token", id, Some(create.name.as_str()), Some(create.group))
         }
+        Command::SetAdminToken(_) => plain("token.rotate", "token", None, Some(ADMIN_TOKEN_NAME), None),
         Command::RevokeToken(id) => plain("token.revoke", "token", Some(id.0), None, None),
         Command::AddSigningKey { .. } => plain("signing_key.add", "signing_key", None, None, None),
         Command::RetireSigningKey(id) => plain("signing_key.retire", "signing_key", Some(id.0), None, None),

@@ -99,6 +99,8 @@ pub enum Command {
     PurgeEntry(EntryRef),
     /// Creates the token with this name, or replaces it.
     PutToken(PutToken),
+    /// Replaces the admin token, and everything issued for it. Refused for a hash that was the admin token before.
+    SetAdminToken(TokenHash),
     CreateToken(CreateToken),
     /// Removes a token. The token, and everything issued for it, is no longer accepted.
     RevokeToken(TokenId),

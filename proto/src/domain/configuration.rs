@@ -3,7 +3,7 @@
 use super::cleanup::CleanupPolicy;
 use super::epoch::Revision;
 use super::identity::{ClaimRule, GitLabInstance, IdentityProvider};
-use super::principal::{SigningKey, Token};
+use super::principal::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use super::registry::{Group, Link, Registry};
 use super::upstream::Upstream;
 
@@ -41,4 +41,12 @@ pub struct Configuration {
     pub claim_rules: Vec<ClaimRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
+}
+
+impl Configuration {
+    /// The admin token. `None` if none was set, or if it was revoked.
+    pub fn admin_token(&self) -> Option<&Token> {
+        let first_group = self.groups.first()?.id;
+        self.tokens.iter().find(|token| token.group == first_group && token.name == ADMIN_TOKEN_NAME)
+    }
 }

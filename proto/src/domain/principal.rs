@@ -9,6 +9,9 @@ use super::time::Timestamp;
 /// Prefix of every token, so that secret scanners recognise a leaked one.
 pub const TOKEN_PREFIX: &str = "rst_";
 
+/// Name of the admin token, which belongs to the first group.
+pub const ADMIN_TOKEN_NAME: &str = "admin";
+
 /// SHA-256 of a token. Tokens have 256 random bits, so that a plain hash is secure, and it costs nothing per pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenHash(pub [u8; 32]);

@@ -63,6 +63,9 @@ pub enum Refusal {
     /// A token with this hash exists.
     #[error("has already been taken")]
     TokenTaken,
+    /// The token was the admin token, and has been replaced or revoked.
+    #[error("this admin token was replaced or revoked, and cannot be used again")]
+    FormerAdminToken,
     /// The group already has a cleanup policy.
     #[error("already has a cleanup policy")]
     HasCleanupPolicy(GroupId),
@@ -141,6 +144,7 @@ impl Refusal {
             Self::InvalidPosition => ErrorCode::InvalidArgument,
             Self::NameTaken
             | Self::TokenTaken
+            | Self::FormerAdminToken
             | Self::HasCleanupPolicy(_)
             | Self::DuplicateUpstream(_)
             | Self::AlreadyLinked
@@ -180,6 +184,7 @@ impl Refusal {
             | Self::NoClaimRule(_)
             | Self::TooManyIdentityProviders(_)
             | Self::ConfigurationFull(_)
+            | Self::FormerAdminToken
             | Self::OtherGroup(_)
             | Self::OpenElsewhere(_)
             | Self::Changed

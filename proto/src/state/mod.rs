@@ -10,7 +10,7 @@
 //! | `registries` | create, change, delete, purge a registry: unique name, new group, which upstreams are deleted with it |
 //! | `upstreams` | create, change, delete, purge an upstream: duplicates, concurrent edits, which edits void its cache |
 //! | `links` | the order of a registry's upstreams: add, move, remove; refuses upstreams of other groups, and anonymous pulls from them |
-//! | `tokens` | create, replace, revoke a token: unique name and hash; when it was last used |
+//! | `tokens` | create, replace, revoke a token: unique name and hash; when it was last used; refuses former admin tokens |
 //! | `signing_keys` | add and retire keys that sign JWTs; removes keys that were retired long ago |
 //! | `identities` | store identity providers, claim rules and the GitLab instance: unique names, maximum numbers |
 //! | `cleanup` | which gateway runs a cleanup, when another one takes over, which unused entries are deleted |
@@ -194,6 +194,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::MoveLink { id, position } => links::change_position(context, *id, *position),
         Command::Unlink(id) => links::delete(context, *id),
         Command::PutToken(token) => tokens::put(context, token),
+        Command::SetAdminToken(hash) => tokens::set_admin(context, *hash),
         Command::CreateToken(create) => tokens::create(context, create),
         Command::RevokeToken(id) => tokens::revoke(context, *id),
         Command::RecordTokenUses(uses) => tokens::record_uses(context, uses),

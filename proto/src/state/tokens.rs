@@ -5,9 +5,9 @@ use super::table::{Table, id_key};
 use super::{ApplyError, Context, quota};
 use crate::domain::command::{CreateToken, PutToken};
 use crate::domain::outcome::Outcome;
-use crate::domain::principal::{Token, TokenUse};
+use crate::domain::principal::{ADMIN_TOKEN_NAME, Role, Token, TokenHash, TokenUse};
 use crate::domain::refusal::Refusal;
-use crate::domain::registry::TokenId;
+use crate::domain::registry::{Group, GroupId, TokenId};
 use crate::domain::row::LastUse;
 
 pub(super) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<Outcome, ApplyError> {
@@ -34,6 +34,34 @@ pub(super) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
     store(context.rows, Table::Tokens, &id_key(token.id.0), &token)?;
     context.configuration_changed();
     Ok(Outcome::TokenCreated(token.id))
+}
+
+/// Each hash is remembered while it is the admin token, so that it does not matter which command removes the token.
+pub(super) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Outcome, ApplyError> {
+    // The first group has the lowest id, and is never deleted.
+    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+    let group = groups.first().ok_or(Refusal::NoGroup(GroupId(1)))?.id;
+    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    let current = tokens.iter().find(|token| token.group == group && token.name == ADMIN_TOKEN_NAME);
+    if current.is_some_and(|current| current.hash == hash) {
+        context.rows.put(Table::AdminTokens, &hash.0, &[])?;
+        return Ok(Outcome::Done);
+    }
+    if context.rows.get(Table::AdminTokens, &hash.0)?.is_some() {
+        return Err(Refusal::FormerAdminToken.into());
+    }
+    if tokens.iter().any(|token| token.hash == hash) {
+        return Err(Refusal::TokenTaken.into());
+    }
+    if let Some(current) = current {
+        // The previous version may have stored it.
+        context.rows.put(Table::AdminTokens, &current.hash.0, &[])?;
+        // JWTs name a token by its id, so the new token gets another one.
+        revoke(context, current.id)?;
+    }
+    context.rows.put(Table::AdminTokens, &hash.0, &[])?;
+    put(context, &PutToken { name: ADMIN_TOKEN_NAME.to_owned(), hash, group, role: Role::Admin, expires_at: None })?;
+    Ok(Outcome::TokenCreated(TokenId(context.counters.last_token)))
 }
 
 pub(super) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, ApplyError> {

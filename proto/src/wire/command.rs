@@ -81,6 +81,7 @@ fn command_to(command: &Command) -> pb::proposal::Command {
             role: role_to(token.role),
             expires_at: token.expires_at.map(|at| at.0),
         }),
+        Command::SetAdminToken(hash) => Pb::SetAdminToken(pb::SetAdminToken { hash: hash.0.to_vec() }),
         Command::CreateToken(create) => Pb::CreateToken(create.to_message()),
         Command::RevokeToken(id) => Pb::RevokeToken(pb::RevokeToken { id: id.0 }),
         Command::RecordTokenUses(uses) => {
@@ -229,6 +230,7 @@ fn command_from(command: pb::proposal::Command) -> Result<Command, DecodeError> 
             role: role_from(m.role, "PutToken")?,
             expires_at: m.expires_at.map(Timestamp),
         }),
+        Pb::SetAdminToken(m) => Command::SetAdminToken(hash_from(&m.hash, "SetAdminToken")?),
         Pb::CreateToken(m) => Command::CreateToken(CreateToken::from_message(m)?),
         Pb::RevokeToken(m) => Command::RevokeToken(TokenId(m.id)),
         Pb::RecordTokenUses(m) => {

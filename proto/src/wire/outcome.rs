@@ -45,6 +45,7 @@ fn refusal_to(refusal: Refusal) -> pb::Refusal {
         Refusal::NoSigningKey(id) => (Kind::NoSigningKey, id.0),
         Refusal::NoCleanupPolicy(group) => (Kind::NoCleanupPolicy, group.0),
         Refusal::TokenTaken => (Kind::TokenTaken, 0),
+        Refusal::FormerAdminToken => (Kind::FormerAdminToken, 0),
         Refusal::HasCleanupPolicy(group) => (Kind::HasCleanupPolicy, group.0),
     };
     pb::Refusal { kind: kind.into(), subject }
@@ -82,6 +83,7 @@ fn refusal_from(m: pb::Refusal) -> Result<Refusal, DecodeError> {
         Ok(Kind::NoSigningKey) => Refusal::NoSigningKey(SigningKeyId(m.subject)),
         Ok(Kind::NoCleanupPolicy) => Refusal::NoCleanupPolicy(GroupId(m.subject)),
         Ok(Kind::TokenTaken) => Refusal::TokenTaken,
+        Ok(Kind::FormerAdminToken) => Refusal::FormerAdminToken,
         Ok(Kind::HasCleanupPolicy) => Refusal::HasCleanupPolicy(GroupId(m.subject)),
         Ok(Kind::Unspecified) | Err(_) => return Err(DecodeError::field("Refusal", "kind")),
     })

@@ -280,3 +280,25 @@ fn there_is_at_most_one_gitlab_instance() {
     assert_eq!(world.configuration().gitlab, None);
     assert_eq!(world.apply(Command::DeleteGitLab).changes, [], "there was no instance");
 }
+
+fn set_admin(text: &str) -> Command {
+    Command::SetAdminToken(TokenHash::of(text))
+}
+
+#[test]
+fn an_admin_token_that_was_replaced_or_revoked_is_never_stored_again() {
+    let mut world = groups();
+    // As a gateway of the previous version stores it.
+    let hash = TokenHash::of("first");
+    let put = PutToken { name: "admin".to_owned(), hash, group: ONE, role: Role::Admin, expires_at: None };
+    world.propose(Command::PutToken(put)).unwrap();
+    assert_eq!(world.propose(set_admin("second")), Ok(Outcome::TokenCreated(TokenId(2))));
+    assert_eq!(world.apply(set_admin("second")).changes, []);
+    world.assert_refused(set_admin("first"), Refusal::FormerAdminToken);
+    assert_eq!(world.configuration().admin_token().map(|token| token.hash), Some(TokenHash::of("second")));
+
+    world.propose(Command::RevokeToken(TokenId(2))).unwrap();
+    world.assert_refused(set_admin("second"), Refusal::FormerAdminToken);
+    world.token(TWO, "ci", "of a reader");
+    world.assert_refused(set_admin("of a reader"), Refusal::TokenTaken);
+}

@@ -100,6 +100,7 @@ fn table_numbers() {
             (36, "object indexing"),
             (55, "group eviction order"),
             (56, "group usage"),
+            (57, "admin tokens"),
             (67, "time repair"),
         ]
     );
@@ -519,6 +520,10 @@ fn commands_of_the_management_api() {
         (Command::IndexObjects, "ea0200"),
         (Command::DropVoid, "8a0300"),
         (Command::RepairTimes(Timestamp(5)), "f203020805"),
+        (
+            Command::SetAdminToken(TokenHash([7; 32])),
+            "a203220a200707070707070707070707070707070707070707070707070707070707070707",
+        ),
         (
             Command::EvictObjects(EvictObjects {
                 region: RegionId::default_region(),

@@ -1,4 +1,5 @@
-//! A token that is revoked at one gateway is refused by the other as soon as the change arrives there.
+//! A token that is revoked at one gateway is refused by the other as soon as the change arrives there. No gateway
+//! brings a replaced admin token back.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +7,7 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use super::world::Cluster;
-use crate::process::{Roadstead, TIMEOUT};
+use crate::process::{Roadstead, TIMEOUT, command};
 use crate::world::{REPOSITORY, TAG};
 
 const ADMIN: &str = "rst_1111111111111111111111111111111111111111111111111111111111111111";
@@ -72,6 +73,38 @@ async fn a_token_that_is_revoked_at_one_gateway_is_refused_by_the_other() {
     // A busy machine may take longer. `.ci/long` runs without other load.
     assert!(std::env::var_os("ROADSTEAD_TRIALS_LONG").is_none() || quick > 2, "most take longer than a second");
     for process in [here, there, second.process, first.process] {
+        process.stop();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_with_the_previous_admin_token_starts_and_does_not_bring_it_back() {
+    let cluster = Cluster::new().await;
+    let (world, node) = (&cluster.world, cluster.create());
+    let start = |name| {
+        let mut command = cluster.private_gateway(name, &[&node]);
+        command.env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
+        Roadstead::start(command)
+    };
+    let first = start("gw-a");
+    world.write("token", ADMIN);
+    let rotate = |out| {
+        let args = ["token", "rotate", "--url", &first.url, "--token-file", "token", "--out", out];
+        command(&world.path(""), &args).output().unwrap()
+    };
+    assert!(!rotate("absent/token").status.success());
+    let rotated = rotate("token");
+    assert!(rotated.status.success(), "{rotated:?}");
+    let new = std::fs::read_to_string(world.path("token")).unwrap();
+    assert!(!String::from_utf8_lossy(&rotated.stdout).contains(new.trim()));
+
+    let second = start("gw-b");
+    second.logged("the admin token of this process was replaced or revoked");
+    for gateway in [&first, &second] {
+        let whoami = |token| world.client.get(format!("{}/api/v1/whoami", gateway.url)).bearer_auth(token);
+        assert_eq!((status(whoami(ADMIN)).await, status(whoami(new.trim())).await), (401, 200));
+    }
+    for process in [first, second, node.process] {
         process.stop();
     }
 }

@@ -213,6 +213,10 @@ class Additions:
         """Revokes a token."""
         self._transport.json("DELETE", f"/api/v1/tokens/{segment(token_id)}")
 
+    def rotate_admin_token(self) -> CreatedToken:
+        """Replaces the admin token. The previous one is never accepted again, and the server does not return the new one again."""
+        return cast(CreatedToken, self._transport.json("POST", "/api/v1/admin_token", body={}))
+
     def create_login_token(self) -> LoginToken:
         """Creates a password for `docker login`, valid for an hour and for pulls only."""
         return cast(LoginToken, self._transport.json("POST", "/api/v1/login_tokens", body={}))

@@ -8,7 +8,7 @@
 //! | `registries` | anonymous pulls, pull prefix and mirrored names of a virtual registry (VR1 to VR3) |
 //! | `upstreams` | creates or changes an upstream with its rules in one step (VU1 to VU4) |
 //! | `rules` | shows and replaces the rules that allow or deny images of an upstream (RU1, RU2) |
-//! | `tokens` | creates tokens: random value, expiry; lists and revokes them (T1 to T3) |
+//! | `tokens` | creates tokens: random value, expiry; lists and revokes them; replaces the admin token (T1 to T5) |
 //! | `signing_keys` | adds and retires the keys that sign short-lived tokens; which one signs (K1 to K3) |
 //! | `secrets` | which keys encrypt the stored secrets; encrypts them again after a key change (S1, S2) |
 //! | `explain` | where an image would come from, whether its copy is fresh, and its last failed pull (X1) |

@@ -1,4 +1,4 @@
-//! Tokens: T1 to T4.
+//! Tokens: T1 to T5.
 
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use crate::manage::serve::Route;
 const ALL: &str = "/api/v1/tokens";
 const ONE: &str = "/api/v1/tokens/{id}";
 const FOR_LOGIN: &str = "/api/v1/login_tokens";
+const ADMIN: &str = "/api/v1/admin_token";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -45,6 +46,12 @@ pub(super) fn routes() -> Vec<Route> {
                 .role(Role::Reader)
                 .answers::<LoginToken>(),
             create_for_login,
+        ),
+        Route::new(
+            Endpoint::post("T5", ADMIN, "Replace the admin token; the new value is shown only once")
+                .role(Role::Admin)
+                .answers::<NewToken>(),
+            rotate_admin,
         ),
     ]
 }
@@ -91,6 +98,17 @@ async fn create(call: Call, fields: TokenFields) -> Result<Reply, ApiError> {
         role: fields.role.into(),
         expires_at: expiry(&fields, call.manage.clock.now())?,
     });
+    store(&call, command, &secret).await
+}
+
+async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let secret = make()?;
+    store(&call, Command::SetAdminToken(TokenHash::of(secret.expose())), &secret).await
+}
+
+/// Applies a command that creates a token, and answers with the token and its value.
+async fn store(call: &Call, command: Command, secret: &Secret) -> Result<Reply, ApiError> {
     let (outcome, configuration) = call.change(command).await?;
     let Outcome::TokenCreated(id) = outcome else { return Err(unexpected(&outcome)) };
     // Another admin may have revoked it already.

@@ -184,7 +184,7 @@ impl ManagementWorld {
             "WU1" | "WU3" => of(registry, Some(json!({ "images": ["a"] }))),
             "WU2" | "WU4" => of(registry, None),
             "ST3" => admins(plain, None),
-            "K2" | "S2" | "ST2" => admins(plain, Some(json!({}))),
+            "K2" | "S2" | "ST2" | "T5" => admins(plain, Some(json!({}))),
             "T2" => admins(plain, Some(token(number, group))),
             "T3" => admins(filled(&self.made("/api/v1/tokens", token(number, group)).await.to_string()), None),
             "K3" => admins(filled(&self.made("/api/v1/signing_keys", json!({})).await.to_string()), None),

@@ -40,6 +40,7 @@
 //! | 36 | object indexing | empty | `ObjectIndexing` | steps of the object index |
 //! | 55 | group eviction order | region, group, unread or read, last use, manifest or blob, digest | empty | the same as objects |
 //! | 56 | group usage | region, group | `GroupUsage` | the same as objects |
+//! | 57 | admin tokens | hash of each token that is or was the admin token | empty | configuration |
 //! | 67 | time repair | empty | `TimeRepair` | steps of a repair |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
@@ -95,12 +96,13 @@ pub enum Table {
     ObjectIndexing = 36,
     GroupEvictionOrder = 55,
     GroupUsage = 56,
+    AdminTokens = 57,
     TimeRepair = 67,
 }
 
 impl Table {
     /// Every table, ordered by id.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::Counters,
         Self::Groups,
         Self::Registries,
@@ -139,6 +141,7 @@ impl Table {
         Self::ObjectIndexing,
         Self::GroupEvictionOrder,
         Self::GroupUsage,
+        Self::AdminTokens,
         Self::TimeRepair,
     ];
 
@@ -193,6 +196,7 @@ impl Table {
             Self::ObjectIndexing => "object indexing",
             Self::GroupEvictionOrder => "group eviction order",
             Self::GroupUsage => "group usage",
+            Self::AdminTokens => "admin tokens",
             Self::TimeRepair => "time repair",
         }
     }

@@ -855,7 +855,7 @@ pub struct Proposal {
     pub open_shared_upstreams: ::core::option::Option<bool>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50, 51, 62"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50, 51, 52, 62"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -962,6 +962,8 @@ pub mod proposal {
         CreateSharedLink(super::CreateLink),
         #[prost(message, tag = "51")]
         RecordRoute(super::RecordRoute),
+        #[prost(message, tag = "52")]
+        SetAdminToken(super::SetAdminToken),
         #[prost(message, tag = "62")]
         RepairTimes(super::RepairTimes),
     }
@@ -1138,6 +1140,12 @@ pub struct PutToken {
     pub role: i32,
     #[prost(uint64, optional, tag = "5")]
     pub expires_at: ::core::option::Option<u64>,
+}
+/// Replaces the admin token, unless this hash was the admin token before.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetAdminToken {
+    #[prost(bytes = "vec", tag = "1")]
+    pub hash: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateToken {
@@ -2345,6 +2353,7 @@ pub mod refusal {
         TooManyClaimRules = 26,
         GroupFull = 27,
         ConfigurationFull = 28,
+        FormerAdminToken = 29,
         OpensSharedUpstream = 100,
         OpenElsewhere = 101,
     }
@@ -2384,6 +2393,7 @@ pub mod refusal {
                 Self::TooManyClaimRules => "KIND_TOO_MANY_CLAIM_RULES",
                 Self::GroupFull => "KIND_GROUP_FULL",
                 Self::ConfigurationFull => "KIND_CONFIGURATION_FULL",
+                Self::FormerAdminToken => "KIND_FORMER_ADMIN_TOKEN",
                 Self::OpensSharedUpstream => "KIND_OPENS_SHARED_UPSTREAM",
                 Self::OpenElsewhere => "KIND_OPEN_ELSEWHERE",
             }
@@ -2422,6 +2432,7 @@ pub mod refusal {
                 "KIND_TOO_MANY_CLAIM_RULES" => Some(Self::TooManyClaimRules),
                 "KIND_GROUP_FULL" => Some(Self::GroupFull),
                 "KIND_CONFIGURATION_FULL" => Some(Self::ConfigurationFull),
+                "KIND_FORMER_ADMIN_TOKEN" => Some(Self::FormerAdminToken),
                 "KIND_OPENS_SHARED_UPSTREAM" => Some(Self::OpensSharedUpstream),
                 "KIND_OPEN_ELSEWHERE" => Some(Self::OpenElsewhere),
                 _ => None,

@@ -503,6 +503,7 @@ fn object_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         Just(Command::IndexObjects),
         Just(Command::DropVoid),
+        any::<[u8; 32]>().prop_map(|hash| Command::SetAdminToken(TokenHash(hash))),
         any::<u64>().prop_map(|at| Command::RepairTimes(Timestamp(at))),
         (any::<u64>(), protected).prop_map(move |(live_bytes, protected)| Command::EvictObjects(EvictObjects {
             region: region(),
@@ -604,6 +605,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
             Refusal::NoIdentityProvider(IdentityProviderId(id)),
             Refusal::NoClaimRule(ClaimRuleId(id)),
             Refusal::TokenTaken,
+            Refusal::FormerAdminToken,
             Refusal::HasCleanupPolicy(GroupId(id)),
             Refusal::TooManyIdentityProviders(limit),
             Refusal::TooManyClaimRules(limit),
