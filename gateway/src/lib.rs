@@ -31,6 +31,7 @@
 //! | `known_repositories` | finds a repository after a start with which the password of an upstream can be checked |
 //! | `credential_alerts` | the audit record for an upstream that refuses its stored credentials |
 //! | `cleanup` | when cleanups run, their pauses, and what happens to a group over its quota of cache entries |
+//! | `sweep` | when obsolete rows are removed from the metadata, and by which gateway |
 //! | `warm_up` | downloads images before a client pulls them; fetches damaged content again |
 //! | `shared_content` | content that images of several upstreams name: each of them gets its own access |
 //! | `warm_up_schedule` | when the images that a registry keeps warm are downloaded, and by which gateway |
@@ -85,7 +86,7 @@
 //! A module uses only itself and modules of lower levels:
 //!
 //! ```text
-//! app ─► pull │ token_endpoint │ manage │ health ─► server ─► listing │ space ─► warm_up ─► resolve ─► fetch ─► policy ─► lease
+//! app ─► pull │ token_endpoint │ manage │ health ─► server ─► listing │ space ─► warm_up ─► resolve ─► fetch ─► policy │ sweep ─► lease
 //!     ─► fleet │ cleanup │ credential_alerts │ refused_sign_ins ─► usage │ audit │ stored_objects ─► auth ─► metadata_cache
 //!     ─► upstream │ startup_tasks ─► meta │ remembered
 //!     ─► config, metrics, telemetry, seal, jose, manifest, namespace, address, content_headers, cache_status,
@@ -142,6 +143,7 @@ mod single_flight;
 pub mod space;
 mod startup_tasks;
 mod stored_objects;
+mod sweep;
 pub mod telemetry;
 mod token_endpoint;
 mod unread_answers;

@@ -86,7 +86,7 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
 
     /// Aborts the multipart uploads that began before `begun_before` and have not ended, and returns their number. A
     /// bucket keeps the parts of a killed gateway's uploads, and charges for them, until they are aborted. Stores that
-    /// remove such parts themselves return 0.
+    /// remove such parts themselves return 0. Also removes other incomplete files of that age, without counting them.
     async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
         let _ = begun_before;
         Ok(0)

@@ -28,9 +28,11 @@ pub(crate) const MARKER: &str = "roadstead-store";
 pub const OWNER: &str = "roadstead-owner";
 /// The object that every probe overwrites.
 pub(crate) const PROBE: &str = "roadstead-probe";
+/// The folder of the capability probes of all starts.
+pub(crate) const PROBES: &str = "roadstead-trials";
 /// The folder for the capability probes of one start.
 pub(crate) fn probes_folder(nonce: u64) -> Path {
-    Path::from(format!("roadstead-trials/{nonce:016x}"))
+    Path::from(format!("{PROBES}/{nonce:016x}"))
 }
 /// Longest file name of a segment. File systems allow 255 bytes, and incomplete files have an additional suffix.
 const FILE_MAX: usize = 200;

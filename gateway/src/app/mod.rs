@@ -40,6 +40,7 @@ use crate::known_repositories;
 use crate::load::Load;
 use crate::server::{self, Listener, ListenerTransport};
 use crate::startup_tasks;
+use crate::sweep;
 
 pub struct Gateway {
     config: Config,
@@ -199,6 +200,8 @@ impl Gateway {
         spawn(Box::pin(Arc::clone(&self.services.recorder).run(stop.clone())));
         let (meta, snapshots) = (Arc::clone(&self.services.meta), Arc::clone(&self.services.snapshots));
         spawn(Box::pin(startup_tasks::run(meta, snapshots, Arc::clone(&self.services.keyring), stop.clone())));
+        let (meta, session) = (Arc::clone(&self.services.meta), Arc::clone(&self.services.session));
+        spawn(Box::pin(sweep::run(meta, session, Arc::clone(&self.services.clock), stop.clone())));
         spawn(Box::pin(Arc::clone(&self.services.clock_check).run(stop.clone())));
         let (meta, snapshot) = (Arc::clone(&self.services.meta), self.services.snapshots.current());
         let (client, stopped) = (Arc::clone(&self.services.fleet_reporter.client), stop.clone());

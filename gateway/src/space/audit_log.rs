@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use roadstead_proto::domain::daily::Day;
 use roadstead_storage::floor::volume_of;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::limit::{audit_limit_of_budget, audit_limit_of_volume};
@@ -13,7 +14,7 @@ use crate::config::StorageLimit;
 
 /// How often the size of the log is checked. Its records of a day have a limit of their own.
 const CHECK_EVERY: Duration = Duration::from_secs(600);
-/// Until the gateways of the region are known.
+/// Until the gateways of the region are known, and whether a day has ended.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
 impl SpaceManager {
@@ -29,7 +30,18 @@ impl SpaceManager {
             {
                 debug!(%error, "the size of the audit log could not be checked");
             }
-            sleep(if members.is_empty() { CHECK_AGAIN } else { CHECK_EVERY }).await;
+            if members.is_empty() {
+                sleep(CHECK_AGAIN).await;
+            } else {
+                drop(timeout(CHECK_EVERY, self.until_another_day()).await);
+            }
+        }
+    }
+
+    async fn until_another_day(&self) {
+        let today = Day::of(self.audit.clock.now());
+        while Day::of(self.audit.clock.now()) == today {
+            sleep(CHECK_AGAIN).await;
         }
     }
 

@@ -29,7 +29,7 @@ const LEVELS: &[&[&str]] = &[
     &["usage", "audit", "stored_objects"],
     &["fleet", "credential_alerts", "refused_sign_ins", "api"],
     &["lease"],
-    &["policy", "clock_check"],
+    &["policy", "clock_check", "sweep"],
     &["fetch", "cleanup"],
     &["resolve"],
     &["warm_up"],

@@ -80,8 +80,7 @@ pub const INDEX_STEP: usize = 1000;
 pub const DAILY_ROWS_MAX: u64 = 20_000;
 /// How many days these rows are kept, so that yearly use is visible.
 pub const DAILY_KEPT_DAYS: u32 = 400;
-/// Most rows beyond that age that one report removes. Every gateway reports once a minute, so more rows are removed than a day
-/// adds.
+/// Most rows beyond that age that one report removes. The daily sweep removes the others.
 pub const DAILY_REMOVED_AT_ONCE: usize = 100;
 /// Most rows of a page of usage records. A spreadsheet export takes a few pages.
 pub const USAGE_PER_PAGE_MAX: usize = 10_000;

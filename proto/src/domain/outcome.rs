@@ -76,6 +76,13 @@ pub enum Outcome {
         /// Whether no void entry is left.
         is_complete: bool,
     },
+    /// `Sweep`.
+    Swept {
+        /// Number of rows removed.
+        rows: u64,
+        /// Whether today's sweep has examined all rows.
+        is_complete: bool,
+    },
     /// `RepairTimes`.
     TimesRepaired {
         /// Whether no time in the future is left.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::daily::Day;
 use super::digest::Digest;
 use super::entry::ContentKind;
 use super::epoch::{Epoch, FencingToken, Revision};
@@ -28,6 +29,8 @@ pub struct Counters {
     pub last_claim_rule: u64,
     /// When the configuration last changed.
     pub configuration: Revision,
+    /// The latest purge whose row was removed. Results of work that began before it are discarded, whatever their entry is.
+    pub last_swept_purge: Epoch,
 }
 
 /// The one row of `Table::TimeRepair`: the progress of a repair that is under way.
@@ -44,7 +47,7 @@ pub struct TimeRepair {
 pub struct Purge {
     /// Results of work that began before this revision are discarded.
     pub epoch: Epoch,
-    /// When the purge happened. The row is no longer needed once no running fill is older.
+    /// When the purge happened.
     pub at: Timestamp,
 }
 
@@ -153,6 +156,17 @@ pub enum ObjectIndexing {
     },
     /// Everything is indexed.
     Complete,
+}
+
+/// The one row of `Table::Sweep`: the progress of the daily removal of obsolete rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SweepProgress {
+    /// The day on which it began.
+    pub day: Day,
+    /// The id of the table that is being examined; 0 after the last one.
+    pub table: u32,
+    /// The last key of that table that was examined.
+    pub after: Option<Vec<u8>>,
 }
 
 /// A row of `Table::Deliveries`.

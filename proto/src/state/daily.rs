@@ -54,7 +54,7 @@ fn reserve_row(context: &mut Context<'_>, day: Day, group: GroupId) -> Result<bo
     Ok(true)
 }
 
-/// Removes some rows of days before `oldest`. The next report continues.
+/// Removes some rows of days before `oldest`. The daily sweep removes the others.
 fn remove_before(context: &mut Context<'_>, oldest: Day) -> Result<(), ApplyError> {
     for table in [Table::DailyUses, Table::DayRows] {
         let rows = context.rows.scan(table, &[], None, limits::DAILY_REMOVED_AT_ONCE)?;

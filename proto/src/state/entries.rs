@@ -82,7 +82,8 @@ fn is_outdated(
     began: Revision,
 ) -> Result<bool, ApplyError> {
     let purge: Option<Purge> = load(context.rows, Table::Purges, &table::entry_key(entry))?;
-    Ok(was_raised_since(upstream.epoch, began) || purge.is_some_and(|purge| was_raised_since(purge.epoch, began)))
+    let purged = purge.map(|purge| purge.epoch).unwrap_or_default().max(context.counters.last_swept_purge);
+    Ok(was_raised_since(upstream.epoch.max(purged), began))
 }
 
 pub(super) fn digest_entry(entry: &EntryRef, digest: Digest) -> EntryRef {

@@ -27,6 +27,7 @@
 //! | `void_entries` | removes what a purge, or a change or deletion of an upstream, made void |
 //! | `entries` | record a download, a moved or deleted tag, content access; discard late results; purge one entry |
 //! | `daily` | count pulls by day: how many rows a group gets, what happens beyond that, when old rows are removed |
+//! | `sweep` | the daily removal of rows that have expired, or whose subject no longer exists; how long they are kept |
 //! | `time_repair` | replaces recorded times that lie in the future, after a clock was ahead |
 //! | [`read`] | reads of the rows; changes nothing |
 //! | `preview` | what a cleanup or an eviction would remove |
@@ -60,6 +61,7 @@ mod references;
 mod registries;
 pub mod rows;
 mod signing_keys;
+mod sweep;
 pub mod table;
 mod time_repair;
 mod tokens;
@@ -232,6 +234,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::RecordRoute(key, route) => entries::record_route(context, key, route),
         Command::RepairTimes(confirmed) => time_repair::step(context, *confirmed),
         Command::DropVoid => void_entries::drop_next(context),
+        Command::Sweep => sweep::step(context),
         Command::RecordUsage { region, touches } => entries::record_usage(context, region.as_ref(), touches),
         Command::RecordDailyUsage(uses) => daily::record(context, uses),
     }

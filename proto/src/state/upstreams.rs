@@ -2,6 +2,7 @@
 //!
 //! Deleting an upstream does not remove its cache entries: removing ten million rows here would block all other commands. The
 //! rows are unreachable, because every read and write first loads the upstream's row, and ids are never reused.
+//! [`super::void_entries`] and [`super::sweep`] remove them in steps.
 
 use super::rows::{load_all, store};
 use super::table::{Table, id_key};

@@ -144,6 +144,7 @@ impl Record for Result<Outcome, Refusal> {
             Ok(Outcome::VoidDropped { entries, is_complete }) => {
                 Pb::VoidDropped(pb::VoidDropped { entries: *entries, complete: *is_complete })
             }
+            Ok(Outcome::Swept { rows, is_complete }) => Pb::Swept(pb::Swept { rows: *rows, complete: *is_complete }),
             Ok(Outcome::EntriesIndexed { complete }) => Pb::EntriesIndexed(pb::EntriesIndexed { complete: *complete }),
             Ok(Outcome::TokenCreated(id)) => Pb::TokenCreated(id.0),
             Ok(Outcome::SigningKeyAdded(id)) => Pb::SigningKeyAdded(id.0),
@@ -180,6 +181,7 @@ impl Record for Result<Outcome, Refusal> {
             Pb::Evicted(m) => Outcome::Evicted(Evicted::from_message(m)?),
             Pb::TimesRepaired(is_complete) => Outcome::TimesRepaired { is_complete },
             Pb::VoidDropped(m) => Outcome::VoidDropped { entries: m.entries, is_complete: m.complete },
+            Pb::Swept(m) => Outcome::Swept { rows: m.rows, is_complete: m.complete },
             Pb::EntriesIndexed(m) => Outcome::EntriesIndexed { complete: m.complete },
             Pb::TokenCreated(id) => Outcome::TokenCreated(TokenId(id)),
             Pb::SigningKeyAdded(id) => Outcome::SigningKeyAdded(SigningKeyId(id)),

@@ -3,10 +3,13 @@
 use super::codec::{DecodeError, Record};
 use super::fields::{kind_from, kind_to};
 use super::pb::meta::v1 as pb;
+use crate::domain::daily::Day;
 use crate::domain::epoch::{Epoch, FencingToken, Revision};
 use crate::domain::lease::SessionId;
 use crate::domain::registry::{GroupId, RegionId};
-use crate::domain::row::{Counters, Delivery, EntryCount, Indexed, Indexing, Lease, Purge, Session, TimeRepair};
+use crate::domain::row::{
+    Counters, Delivery, EntryCount, Indexed, Indexing, Lease, Purge, Session, SweepProgress, TimeRepair,
+};
 use crate::domain::time::Timestamp;
 
 impl Record for Counters {
@@ -24,6 +27,7 @@ impl Record for Counters {
             last_identity_provider: self.last_identity_provider,
             last_claim_rule: self.last_claim_rule,
             configuration: self.configuration.0,
+            last_swept_purge: self.last_swept_purge.0,
         }
     }
 
@@ -39,6 +43,7 @@ impl Record for Counters {
             last_identity_provider: m.last_identity_provider,
             last_claim_rule: m.last_claim_rule,
             configuration: Revision(m.configuration),
+            last_swept_purge: Epoch(m.last_swept_purge),
         })
     }
 }
@@ -116,6 +121,18 @@ impl Record for Indexing {
             Ok(Step::Complete) => Self::Complete,
             Err(_) => return Err(DecodeError::field("Indexing", "step")),
         })
+    }
+}
+
+impl Record for SweepProgress {
+    type Message = pb::SweepProgress;
+
+    fn to_message(&self) -> pb::SweepProgress {
+        pb::SweepProgress { day: self.day.0, table: self.table, after: self.after.clone() }
+    }
+
+    fn from_message(m: pb::SweepProgress) -> Result<Self, DecodeError> {
+        Ok(Self { day: Day(m.day), table: m.table, after: m.after })
     }
 }
 

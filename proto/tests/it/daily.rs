@@ -73,7 +73,7 @@ impl World {
         self.usage(query).rows.iter().map(line).collect()
     }
 
-    fn rows_in(&self, table: Table) -> usize {
+    pub(crate) fn rows_in(&self, table: Table) -> usize {
         self.rows.scan(table, &[], None, usize::MAX).unwrap().len()
     }
 }

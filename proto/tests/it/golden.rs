@@ -101,6 +101,7 @@ fn table_numbers() {
             (55, "group eviction order"),
             (56, "group usage"),
             (57, "admin tokens"),
+            (58, "sweep"),
             (67, "time repair"),
         ]
     );
@@ -519,6 +520,7 @@ fn commands_of_the_management_api() {
         (Command::IndexEntries, "ba0100"),
         (Command::IndexObjects, "ea0200"),
         (Command::DropVoid, "8a0300"),
+        (Command::Sweep, "aa0300"),
         (Command::RepairTimes(Timestamp(5)), "f203020805"),
         (
             Command::SetAdminToken(TokenHash([7; 32])),

@@ -14,5 +14,6 @@ mod quota;
 mod registries;
 mod replicas;
 mod rpc;
+mod sweep;
 mod time_repair;
 mod world;

@@ -83,6 +83,10 @@ impl LocalDirectory {
         Ok((Self { root: root.to_owned(), lock, floor }, store.with_fsync(true)))
     }
 
+    pub(super) fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// Checks that `bytes` more may be written.
     pub(super) fn admit(&self, bytes: u64) -> io::Result<()> {
         self.floor.admit(&self.lock, bytes)

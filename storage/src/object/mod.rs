@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `local` | a local directory: its lock, new folders, removal of unfinished files at start |
 //! | `upload` | multipart uploads: begin, complete, abort; records them in the bucket, so that those of a killed process are aborted |
+//! | `leftovers` | removes uncommitted files and probes of killed processes, and empty folders of the audit log |
 //! | `write` | `put`: splits a body into parts, limits their memory, commits; what is removed after an error |
 //! | `writers` | lets a second writer of the same key wait for the first |
 //! | `read` | `get`: how an object is verified, by its size; trims blocks to the range |
@@ -21,6 +22,7 @@ mod blocks;
 mod cloud_error;
 mod error;
 mod inner;
+mod leftovers;
 mod list;
 mod local;
 mod pool;

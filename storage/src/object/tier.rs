@@ -140,6 +140,7 @@ impl BlobStore for ObjectTier {
     }
 
     async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
+        super::leftovers::remove(&self.inner, begun_before).await;
         upload::abort_unfinished(&self.inner, begun_before).await
     }
 

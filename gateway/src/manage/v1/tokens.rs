@@ -89,16 +89,25 @@ fn make() -> Result<Secret, ApiError> {
 
 async fn create(call: Call, fields: TokenFields) -> Result<Reply, ApiError> {
     call.authorise_admin()?;
-    let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
+    let (configuration, now) = (call.configuration().await?, call.manage.clock.now());
     let secret = make()?;
-    let command = Command::CreateToken(CreateToken {
+    let create = CreateToken {
+        group: find_group(&configuration, &fields.group_id)?.id,
         name: name(&fields.name)?,
         hash: TokenHash::of(secret.expose()),
-        group,
         role: fields.role.into(),
-        expires_at: expiry(&fields, call.manage.clock.now())?,
-    });
-    store(&call, command, &secret).await
+        expires_at: expiry(&fields, now)?,
+    };
+    let mut tokens = configuration.tokens.iter();
+    let same_name = tokens.find(|token| token.group == create.group && token.name == create.name.as_str());
+    // An expired token does not keep its name.
+    if let Some(expired) = same_name.filter(|token| token.expires_at.is_some_and(|at| at <= now)) {
+        match call.change(Command::RevokeToken(expired.id)).await {
+            Ok(_) | Err(ApiError::NotFound) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    store(&call, Command::CreateToken(create), &secret).await
 }
 
 async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {

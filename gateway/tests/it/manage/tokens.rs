@@ -10,6 +10,7 @@ use roadstead_proto::meta::MetaStore as _;
 use serde_json::json;
 
 use super::{ManagementWorld, Reply};
+use crate::world::eventually;
 
 #[tokio::test]
 async fn a_token_is_created_used_and_revoked() {
@@ -54,6 +55,19 @@ async fn a_token_expires() {
     assert_eq!(client.get("/api/v1/whoami").await.status, 200);
     office.world.clock.advance(Duration::from_secs(60));
     client.get("/api/v1/whoami").await.unauthorized();
+}
+
+#[tokio::test]
+async fn an_expired_token_frees_its_name_at_once_and_is_removed_later() {
+    let office = ManagementWorld::open().await;
+    let body = json!({ "name": "ci", "group_id": 1, "role": "reader", "expires_in_seconds": 60 });
+    assert_eq!(office.admin().post("/api/v1/tokens", body.clone()).await.status, 201);
+    office.world.clock.advance(Duration::from_secs(60));
+    assert_eq!(office.admin().post("/api/v1/tokens", body).await.status, 201);
+
+    office.world.clock.advance(Duration::from_secs(8 * 24 * 3600));
+    let is_removed = async || office.world.configuration().await.tokens.iter().all(|token| token.name != "ci");
+    eventually("the gateway removes the token", is_removed).await;
 }
 
 #[tokio::test]

@@ -41,13 +41,14 @@
 //! | 55 | group eviction order | region, group, unread or read, last use, manifest or blob, digest | empty | the same as objects |
 //! | 56 | group usage | region, group | `GroupUsage` | the same as objects |
 //! | 57 | admin tokens | hash of each token that is or was the admin token | empty | configuration |
+//! | 58 | sweep | empty | `SweepProgress` | steps of the daily sweep |
 //! | 67 | time repair | empty | `TimeRepair` | steps of a repair |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
 //! upstream, and of one of its repositories, are adjacent.
 //!
-//! `keys` builds and parses the keys.
+//! `keys` builds and parses the keys. Each table needs a rule that removes its rows: `docs/operators/retention.md` lists them.
 
 mod keys;
 
@@ -97,12 +98,13 @@ pub enum Table {
     GroupEvictionOrder = 55,
     GroupUsage = 56,
     AdminTokens = 57,
+    Sweep = 58,
     TimeRepair = 67,
 }
 
 impl Table {
     /// Every table, ordered by id.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 41] = [
         Self::Counters,
         Self::Groups,
         Self::Registries,
@@ -142,6 +144,7 @@ impl Table {
         Self::GroupEvictionOrder,
         Self::GroupUsage,
         Self::AdminTokens,
+        Self::Sweep,
         Self::TimeRepair,
     ];
 
@@ -197,6 +200,7 @@ impl Table {
             Self::GroupEvictionOrder => "group eviction order",
             Self::GroupUsage => "group usage",
             Self::AdminTokens => "admin tokens",
+            Self::Sweep => "sweep",
             Self::TimeRepair => "time repair",
         }
     }

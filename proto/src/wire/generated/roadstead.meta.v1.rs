@@ -24,6 +24,9 @@ pub struct Counters {
     pub last_identity_provider: u64,
     #[prost(uint64, tag = "10")]
     pub last_claim_rule: u64,
+    /// the latest epoch of a purge whose row was removed
+    #[prost(uint64, tag = "11")]
+    pub last_swept_purge: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Group {
@@ -648,6 +651,19 @@ pub mod object_indexing {
         }
     }
 }
+/// The progress of the daily removal of obsolete rows.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SweepProgress {
+    /// on which it began; since 1970-01-01, UTC
+    #[prost(uint32, tag = "1")]
+    pub day: u32,
+    /// the id of the table that is being examined; 0 after the last one
+    #[prost(uint32, tag = "2")]
+    pub table: u32,
+    /// the last key of that table that was examined
+    #[prost(bytes = "vec", optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
 /// A registry delivered this digest completely, and it was verified.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delivery {
@@ -855,7 +871,7 @@ pub struct Proposal {
     pub open_shared_upstreams: ::core::option::Option<bool>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50, 51, 52, 62"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 45, 46, 47, 48, 49, 50, 51, 52, 53, 62"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -964,6 +980,8 @@ pub mod proposal {
         RecordRoute(super::RecordRoute),
         #[prost(message, tag = "52")]
         SetAdminToken(super::SetAdminToken),
+        #[prost(message, tag = "53")]
+        Sweep(super::Sweep),
         #[prost(message, tag = "62")]
         RepairTimes(super::RepairTimes),
     }
@@ -1604,6 +1622,9 @@ pub struct ForgetRetired {
 /// Removes the next entries that a purge, a change or a deletion of their upstream made void.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropVoid {}
+/// The next step of the daily removal of obsolete rows.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sweep {}
 /// Replaces the next recorded times that lie in the future.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairTimes {
@@ -2150,7 +2171,7 @@ pub struct ConfigurationChanged {}
 pub struct Outcome {
     #[prost(
         oneof = "outcome::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 28"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 28"
     )]
     pub outcome: ::core::option::Option<outcome::Outcome>,
 }
@@ -2192,6 +2213,8 @@ pub mod outcome {
         Evicted(super::Evicted),
         #[prost(message, tag = "17")]
         VoidDropped(super::VoidDropped),
+        #[prost(message, tag = "18")]
+        Swept(super::Swept),
         /// whether the repair is complete
         #[prost(bool, tag = "28")]
         TimesRepaired(bool),
@@ -2212,6 +2235,13 @@ pub struct Evicted {
 pub struct VoidDropped {
     #[prost(uint64, tag = "1")]
     pub entries: u64,
+    #[prost(bool, tag = "2")]
+    pub complete: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Swept {
+    #[prost(uint64, tag = "1")]
+    pub rows: u64,
     #[prost(bool, tag = "2")]
     pub complete: bool,
 }

@@ -159,6 +159,7 @@ proptest! {
             last_identity_provider: b,
             last_claim_rule: c,
             configuration: Revision(position.into()),
+            last_swept_purge: Epoch(d),
         });
     }
 

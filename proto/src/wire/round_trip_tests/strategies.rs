@@ -503,6 +503,7 @@ fn object_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         Just(Command::IndexObjects),
         Just(Command::DropVoid),
+        Just(Command::Sweep),
         any::<[u8; 32]>().prop_map(|hash| Command::SetAdminToken(TokenHash(hash))),
         any::<u64>().prop_map(|at| Command::RepairTimes(Timestamp(at))),
         (any::<u64>(), protected).prop_map(move |(live_bytes, protected)| Command::EvictObjects(EvictObjects {
@@ -576,6 +577,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
         any::<bool>().prop_map(|complete| Outcome::EntriesIndexed { complete }),
         any::<bool>().prop_map(|is_complete| Outcome::TimesRepaired { is_complete }),
         any::<(u64, bool)>().prop_map(|(entries, is_complete)| Outcome::VoidDropped { entries, is_complete }),
+        any::<(u64, bool)>().prop_map(|(rows, is_complete)| Outcome::Swept { rows, is_complete }),
         any::<(u64, u64, bool)>().prop_map(|(objects, bytes, is_complete)| Outcome::Evicted(Evicted {
             objects,
             bytes,

@@ -1,0 +1,60 @@
+//! Runs the daily sweep of the metadata. `proto::state::sweep` decides whether one is due, and which rows it removes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_proto::clock::Clock;
+use roadstead_proto::domain::command::Command;
+use roadstead_proto::domain::outcome::Outcome;
+use roadstead_proto::meta::{MetaError, MetaStore};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use crate::lease::Session;
+
+/// How often the clock is read.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A sweep is proposed once in each hour, not once a day, because the day of the nodes may begin later than that of this gateway.
+const HOUR_MILLISECONDS: u64 = 3600 * 1000;
+/// Pause between two steps, so that other commands come first. Ten million rows take a quarter of an hour.
+const STEP_PAUSE: Duration = Duration::from_millis(50);
+
+/// Works until `stop`, whenever this gateway has the oldest session of the cluster.
+pub async fn run(meta: Arc<dyn MetaStore>, session: Arc<Session>, clock: Arc<dyn Clock>, stop: CancellationToken) {
+    let work = async {
+        let mut completed_in = None;
+        loop {
+            sleep(CHECK_EVERY).await;
+            let hour = clock.now().0 / HOUR_MILLISECONDS;
+            if completed_in == Some(hour)
+                || session.is_unavailable()
+                || !session.has_oldest_session(&session.fleet().gateways)
+            {
+                continue;
+            }
+            match sweep(&*meta).await {
+                Ok(()) => completed_in = Some(hour),
+                Err(error) => {
+                    debug!(%error, "obsolete rows could not be removed from the metadata: this is tried again")
+                }
+            }
+        }
+    };
+    stop.run_until_cancelled(work).await;
+}
+
+async fn sweep(meta: &dyn MetaStore) -> Result<(), MetaError> {
+    let mut removed = 0;
+    while let Outcome::Swept { rows, is_complete } = meta.propose(Command::Sweep).await? {
+        removed += rows;
+        if is_complete {
+            break;
+        }
+        sleep(STEP_PAUSE).await;
+    }
+    if removed > 0 {
+        info!(rows = removed, "obsolete rows were removed from the metadata");
+    }
+    Ok(())
+}

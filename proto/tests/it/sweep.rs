@@ -1,0 +1,166 @@
+//! The daily sweep.
+
+use std::time::Duration;
+
+use roadstead_proto::domain::command::{Command, CreateToken};
+use roadstead_proto::domain::daily::{AccountName, DailyUse, Day, PullSubject, UseCounts};
+use roadstead_proto::domain::entry::{Absence, ContentKind, EntryRef, Route, TagKey, Touch};
+use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::domain::lease::AccessByHead;
+use roadstead_proto::domain::limits;
+use roadstead_proto::domain::media::MediaType;
+use roadstead_proto::domain::outcome::Outcome;
+use roadstead_proto::domain::principal::{Role, TokenHash};
+use roadstead_proto::domain::refusal::Refusal;
+use roadstead_proto::domain::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::state::read;
+use roadstead_proto::state::table::Table;
+
+use crate::world::{World, by_digest, tag};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+impl World {
+    /// A registry with these upstreams.
+    fn with_upstreams<const N: usize>(hosts: [&str; N]) -> (Self, RegistryId, [UpstreamId; N]) {
+        let mut world = Self::new();
+        world.index();
+        let registry = world.registry("default", "hub");
+        let upstreams = hosts.map(|host| world.upstream(registry, host));
+        (world, registry, upstreams)
+    }
+
+    fn sweep_after_days(&mut self, days: u32) {
+        self.now = self.now.after(DAY * days);
+        while matches!(self.propose(Command::DropVoid), Ok(Outcome::VoidDropped { is_complete: false, .. })) {}
+        while matches!(self.propose(Command::Sweep), Ok(Outcome::Swept { is_complete: false, .. })) {}
+    }
+
+    /// Pulls the tag `app:<name>` through a registry, whose higher upstreams do not have it.
+    fn pull_through(
+        &mut self,
+        registry: RegistryId,
+        higher: &[UpstreamId],
+        upstream: UpstreamId,
+        name: &str,
+    ) -> TagKey {
+        let entry = tag(upstream, "app", name);
+        self.pull_manifest(&entry, name.as_bytes(), ContentKind::Manifest, &[b"a layer that is not pulled"]);
+        let key = TagKey { registry, repository: entry.repository.clone(), tag: name.parse().unwrap() };
+        let not_here = higher.iter().map(|&upstream| Absence { upstream, asked_at: self.now, times: 1 }).collect();
+        self.propose(Command::RecordRoute(key.clone(), Route { upstream, not_here, routing: self.revision })).unwrap();
+        self.count_download(entry);
+        key
+    }
+
+    fn count_download(&mut self, entry: EntryRef) {
+        let touch = Touch { entry, group: None, downloads: 1, downloaded_at: self.now };
+        self.propose(Command::RecordUsage { region: Some(self.region()), touches: vec![touch] }).unwrap();
+    }
+}
+
+#[test]
+fn a_deleted_registry_leaves_no_row_of_its_images() {
+    let (mut world, registry, [upstream]) = World::with_upstreams(["hub"]);
+    for name in ["void", "deleted"] {
+        world.pull_through(registry, &[], upstream, name);
+    }
+    world.propose(Command::PurgeEntry(tag(upstream, "app", "deleted"))).unwrap();
+    world.propose(Command::PurgeUpstream(upstream)).unwrap();
+    world.sweep_after_days(0);
+    world.pull_through(registry, &[], upstream, "current");
+    world.count_download(by_digest(upstream, "app", b"its download failed"));
+    world.propose(Command::DeleteRegistry(registry)).unwrap();
+    world.sweep_after_days(8);
+
+    let used: Vec<_> = Table::ALL.into_iter().filter(|table| world.rows_in(*table) > 0).map(Table::name).collect();
+    // A gateway deletes the retired objects.
+    let others =
+        ["counters", "groups", "sessions", "indexing", "retired objects", "store usage", "object indexing", "sweep"];
+    assert_eq!(used, others);
+}
+
+#[test]
+fn nothing_of_a_cached_image_is_removed_however_old_it_is() {
+    let (mut world, registry, [higher, upstream]) = World::with_upstreams(["private", "hub"]);
+    world.pull_through(registry, &[higher], upstream, "1");
+    world.sweep_after_days(0);
+    let before = Table::ALL.map(|table| world.rows_in(table));
+    world.sweep_after_days(1000);
+    assert_eq!(Table::ALL.map(|table| world.rows_in(table)), before);
+}
+
+#[test]
+fn a_tag_without_its_image_stays_longer_if_it_reserves_a_name() {
+    let (mut world, registry, [private, purged, last]) = World::with_upstreams(["private", "purged", "last"]);
+    for (upstream, name) in [(private, "a"), (purged, "b"), (last, "c")] {
+        world.pull_through(registry, &[], upstream, name);
+        world.propose(Command::PurgeEntry(by_digest(upstream, "app", name.as_bytes()))).unwrap();
+    }
+    world.propose(Command::PurgeUpstream(purged)).unwrap();
+    for (days, tags) in [(29, 3), (2, 2), (368, 2), (2, 1), (1000, 1)] {
+        world.sweep_after_days(days);
+        assert_eq!([Table::Tags, Table::Routes, Table::Usage].map(|table| world.rows_in(table)), [tags; 3], "{days}");
+    }
+    assert_eq!(world.paths(private, None).len(), 1);
+}
+
+#[test]
+fn a_purge_keeps_its_effects_without_its_row() {
+    let (mut world, registry, [higher, upstream]) = World::with_upstreams(["private", "hub"]);
+    let key = world.pull_through(registry, &[higher], upstream, "1");
+    let (began, entry) = (world.revision, by_digest(upstream, "other", b"1"));
+    world.propose(Command::PurgeEntry(entry.clone())).unwrap();
+    world.propose(Command::PurgeEntry(tag(higher, "app", "1"))).unwrap();
+    world.sweep_after_days(8);
+    assert_eq!(world.rows_in(Table::Purges), 0);
+    assert_eq!(read::tag(&world.rows, &key).unwrap().route.unwrap().not_here, []);
+
+    let (upstream_epoch, region) = (world.upstream_row(upstream).epoch, world.region());
+    let access_since = |began: Revision| {
+        let (entry, region, media_type) = (entry.clone(), region.clone(), MediaType::octet_stream());
+        let (kind, group) = (ContentKind::Manifest, None);
+        Command::RecordAccess(AccessByHead { entry, upstream_epoch, began, region, media_type, kind, group })
+    };
+    assert_eq!(world.propose(access_since(began)), Err(Refusal::EpochChanged));
+    assert_eq!(world.propose(access_since(world.revision)), Ok(Outcome::Done));
+}
+
+#[test]
+fn all_old_usage_statistics_are_removed_without_further_pulls() {
+    let (mut world, registry, [upstream]) = World::with_upstreams(["hub"]);
+    for pulls in [2500, 7] {
+        let day = Day::of(world.now);
+        let pull = |number: u32| {
+            let principal = AccountName::of(&number.to_string());
+            let of = PullSubject { upstream, repository: "app".parse().unwrap(), tag: None, principal };
+            DailyUse { day, registry, of, counts: UseCounts::default() }
+        };
+        world.propose(Command::RecordDailyUsage((0..pulls).map(pull).collect())).unwrap();
+        world.sweep_after_days(1);
+    }
+    world.sweep_after_days(limits::DAILY_KEPT_DAYS - 1);
+    assert_eq!((world.rows_in(Table::DailyUses), world.rows_in(Table::DayRows)), (7, 2));
+}
+
+#[test]
+fn a_token_is_removed_a_week_after_it_has_expired() {
+    let (mut world, ..) = World::with_upstreams([]);
+    for (name, expires_at) in [("expiring", Some(world.now.after(DAY))), ("lasting", None)] {
+        let (hash, group, role) = (TokenHash::of(name), GroupId(1), Role::Reader);
+        let token = CreateToken { name: name.parse().unwrap(), hash, group, role, expires_at };
+        world.propose(Command::CreateToken(token)).unwrap();
+    }
+    for (days, tokens) in [(7, 2), (2, 1), (1000, 1)] {
+        world.sweep_after_days(days);
+        assert_eq!(world.configuration().tokens.len(), tokens, "{days}");
+    }
+}
+
+#[test]
+fn the_documentation_says_for_each_table_what_removes_its_rows() {
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operators/retention.md")).unwrap();
+    for table in Table::ALL {
+        assert!(page.contains(&format!("`{}`", table.name())), "{}", table.name());
+    }
+}

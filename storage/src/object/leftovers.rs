@@ -1,0 +1,69 @@
+//! Removes what killed processes have left in a store, and no listing of objects contains.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use futures::TryStreamExt as _;
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
+use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::offload::offload;
+
+use super::inner::Inner;
+use super::list::modified;
+use crate::key;
+
+/// Removes the leftovers that were last written before this time. A failure is logged, and the next call tries again.
+pub(super) async fn remove(inner: &Inner, before: Timestamp) {
+    let removed = match &inner.local {
+        Some(local) => {
+            let (root, before) = (local.root().to_owned(), SystemTime::UNIX_EPOCH + Duration::from_millis(before.0));
+            offload(move || remove_from_directory(&root, before)).await.map_err(io::Error::other).flatten()
+        }
+        None => remove_probes(inner, before).await.map_err(io::Error::other),
+    };
+    if let Err(error) = removed {
+        tracing::warn!(%error, "failed to remove what stopped gateways left in the object store; this is tried again");
+    }
+}
+
+/// Removes the objects of capability probes whose process was killed during its start.
+async fn remove_probes(inner: &Inner, before: Timestamp) -> object_store::Result<()> {
+    let probes: Vec<_> = inner.store.list(Some(&key::PROBES.into())).try_collect().await?;
+    for probe in probes.iter().filter(|probe| modified(probe) < before) {
+        inner.store.delete(&probe.location).await?;
+    }
+    Ok(())
+}
+
+/// Removes uncommitted files, and the folders of days whose audit records were deleted. A start does not remove them from a
+/// directory that other gateways use. Blocks.
+fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
+    let is_old = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).is_ok_and(|at| at < before);
+    let days: Vec<PathBuf> = paths_in(&root.join(key::SEGMENTS))?.filter(|path| path.is_dir()).collect();
+    let objects = key::ALGORITHMS.map(|algorithm| root.join(key::folder(algorithm)));
+    for folder in objects.iter().chain(&days) {
+        for path in paths_in(folder)? {
+            if path.to_str().and_then(key::staged_for).is_some() && is_old(&path) {
+                ignore(io::ErrorKind::NotFound, fs::remove_file(path))?;
+            }
+        }
+    }
+    for day in days.iter().filter(|day| is_old(day)) {
+        ignore(io::ErrorKind::DirectoryNotEmpty, fs::remove_dir(day))?;
+    }
+    Ok(())
+}
+
+fn paths_in(folder: &Path) -> io::Result<impl Iterator<Item = PathBuf> + use<>> {
+    let entries = ignore(io::ErrorKind::NotFound, fs::read_dir(folder))?;
+    Ok(entries.into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path())))
+}
+
+fn ignore<T>(kind: io::ErrorKind, result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == kind => Ok(None),
+        result => result.map(Some),
+    }
+}
