@@ -78,3 +78,10 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value }} days"
+          description: It may be an intermediate certificate or an authority in the same file. Replace the file; a restart is not needed.
+      - alert: RoadsteadTokenExpires
+        expr: min without (instance, pod) (roadstead_token_days_left) < 21
+        labels: { severity: warning }
+        annotations:
+          summary: "The token {{ $labels.token }} of group {{ $labels.group }} expires in {{ $value }} days"
+          description: Give its clients a new token, then revoke this one.

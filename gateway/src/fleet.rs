@@ -61,7 +61,7 @@ impl FleetReporter {
             circuits: self.client.source_statuses(),
             released,
             read_objects,
-            certificate_expires_at: self.identity.as_ref().map(Identity::expires_at),
+            certificate_expires_at: self.identity.as_ref().map(Identity::renew_before),
             deleted_content: self.metadata.failures.deleted_content(),
             time: Some(self.clock.own_time()),
         };

@@ -30,6 +30,8 @@
 //! | `refused_sign_ins` | clients with wrong passwords: when that is logged and audited, and when responses are delayed |
 //! | `known_repositories` | finds a repository after a start with which the password of an upstream can be checked |
 //! | `credential_alerts` | the audit record for an upstream that refuses its stored credentials |
+//! | [`expiry`] | days until certificates and tokens expire: their metrics, and when the log warns |
+//! | `expiry_watch` | which tokens and authorities of upstreams are watched |
 //! | `cleanup` | when cleanups run, their pauses, and what happens to a group over its quota of cache entries |
 //! | `sweep` | when obsolete rows are removed from the metadata, and by which gateway |
 //! | `warm_up` | downloads images before a client pulls them; fetches damaged content again |
@@ -87,11 +89,11 @@
 //!
 //! ```text
 //! app ─► pull │ token_endpoint │ manage │ health ─► server ─► listing │ space ─► warm_up ─► resolve ─► fetch ─► policy │ sweep ─► lease
-//!     ─► fleet │ cleanup │ credential_alerts │ refused_sign_ins ─► usage │ audit │ stored_objects ─► auth ─► metadata_cache
-//!     ─► upstream │ startup_tasks ─► meta │ remembered
+//!     ─► fleet │ cleanup │ credential_alerts │ expiry_watch │ refused_sign_ins ─► usage │ audit │ stored_objects ─► auth
+//!     ─► metadata_cache ─► upstream │ startup_tasks ─► meta │ remembered
 //!     ─► config, metrics, telemetry, seal, jose, manifest, namespace, address, content_headers, cache_status,
 //!        single_flight, concurrency, cache, hashing, buffers, unread_answers, body, client_address, loop_detection,
-//!        secret_parts, iso8601 ─► load
+//!        secret_parts, iso8601 ─► load, expiry
 //! ```
 
 mod address;
@@ -111,6 +113,8 @@ mod concurrency;
 pub mod config;
 mod content_headers;
 mod credential_alerts;
+pub mod expiry;
+mod expiry_watch;
 mod fetch;
 mod fleet;
 mod hashing;

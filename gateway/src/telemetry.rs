@@ -23,6 +23,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
 use crate::client_address::RequestedHost;
+use crate::expiry::Expiries;
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -104,6 +105,7 @@ const UPSTREAM_SERIES_MAX: usize = 20_000;
 pub struct Telemetry {
     registry: prometheus::Registry,
     provider: SdkMeterProvider,
+    expiries: Expiries,
     /// The bearer token that `/metrics` requires, if any.
     token: Option<Secret>,
 }
@@ -133,7 +135,8 @@ impl Telemetry {
             .with_reader(exporter)
             .with_resource(Resource::builder_empty().with_service_name("roadstead").build())
             .build();
-        Ok(Self { registry, provider, token: None })
+        let expiries = Expiries::new(&registry).map_err(|error| TelemetryError(error.to_string()))?;
+        Ok(Self { registry, provider, expiries, token: None })
     }
 
     /// Requires a bearer token for `/metrics`.
@@ -144,6 +147,11 @@ impl Telemetry {
 
     pub fn meter(&self) -> Meter {
         self.provider.meter("roadstead")
+    }
+
+    /// The certificates and tokens whose expiry the metrics and the log report.
+    pub fn expiries(&self) -> &Expiries {
+        &self.expiries
     }
 
     /// Renders all metrics in the Prometheus text format.

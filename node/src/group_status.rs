@@ -38,7 +38,7 @@ impl Node {
             snapshot: status.snapshot,
             log_bytes: status.log_bytes,
             state_bytes: status.state_bytes,
-            certificate_expires_at: self.membership().dialer.identity().map(|identity| identity.expires_at().0),
+            certificate_expires_at: self.membership().dialer.identity().map(|identity| identity.renew_before().0),
             error: self.membership().stop_reason.reason().unwrap_or_else(|| {
                 if status.is_disk_full { "its disk is full: free some space".to_owned() } else { String::new() }
             }),

@@ -8,6 +8,8 @@ use object_store::signer::Url;
 use roadstead_proto::domain::limits::{BLOB_MEMORY_DEFAULT, CHUNK_BYTES, MIN_FREE_SPACE_DEFAULT};
 use roadstead_proto::domain::secret::Secret;
 
+use crate::cloud::ca_file::CaFile;
+
 /// Memory for readers beyond the memory tier. Enough for some 500 stalled clients with a block each, or a dozen long
 /// uncached reads at full speed, and still small for an operator.
 const READER_MEMORY_DEFAULT: u64 = 128 * 1024 * 1024;
@@ -59,8 +61,8 @@ pub struct Cloud {
     pub public_endpoint: Option<String>,
     /// Whether an endpoint may use plain HTTP.
     pub allow_http: bool,
-    /// PEM certificates to trust in addition to those of the system.
-    pub certificates: Option<Vec<u8>>,
+    /// Certificates to trust in addition to those of the system.
+    pub certificates: Option<CaFile>,
 }
 
 /// An object storage service.

@@ -10,7 +10,8 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use roadstead_gateway::api::{Caller, FullRegistry, FullUpstream};
+use roadstead_gateway::api::{Caller, Expiry, FullRegistry, FullUpstream};
+use roadstead_gateway::expiry::{WARN_DAYS, days_until};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::domain::time::Timestamp;
 use serde_json::json;
@@ -22,15 +23,15 @@ use super::output::{CommandOutput, cell};
 use super::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, Runtime, containerd};
 use crate::exit::sentence;
 use crate::missing_owns::{self, OrderedUpstream};
-use crate::written::{days_until, shown};
+use crate::written::shown;
 
 pub(super) const LONG_ABOUT: &str = "\
 Check a server, and whether this machine pulls through it.
 
-Checks that the server responds, that the token is valid, and that the registry has upstreams. Then checks the configuration of each
-installed client (docker, podman, containerd), and prints the missing settings. Changes nothing. With --pull, pulls an image and
-verifies that the server has served it: by its name at Docker Hub if the client's configuration uses Roadstead as a mirror, else with
-the prefix.";
+Checks that the server responds, that the token is valid, that no certificate or token expires soon, and that the registry has
+upstreams. Then checks the configuration of each installed client (docker, podman, containerd), and prints the missing settings.
+Changes nothing. With --pull, pulls an image and verifies that the server has served it: by its name at Docker Hub if the client's
+configuration uses Roadstead as a mirror, else with the prefix.";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Flags {
@@ -45,8 +46,10 @@ pub(crate) struct Flags {
     with: Option<Runtime>,
 }
 
-/// A certificate that expires earlier should have been replaced.
-const CERTIFICATE_DAYS_MIN: i64 = 14;
+/// A certificate or token that expires earlier should have been replaced.
+const DAYS_LEFT_MIN: i64 = 14;
+/// Most certificates and tokens that are reported.
+const EXPIRIES_MAX: usize = 100;
 
 /// Replaces `/etc` in tests.
 const ETC_VARIABLE: &str = "ROADSTEAD_DOCTOR_ETC";
@@ -137,7 +140,7 @@ fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Che
     checks.extend(text.lines().skip(1).map(|problem| Check::new("server", false, problem)));
     checks.extend(certificate_expires_at.map(|expires_at| {
         let days = days_until(expires_at, now);
-        Check::new("certificate", days >= CERTIFICATE_DAYS_MIN, format!("it is valid for {days} days"))
+        Check::new("certificate", days >= DAYS_LEFT_MIN, format!("it is valid for {days} days"))
     }));
     checks
 }
@@ -159,6 +162,7 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
             return (checks, None);
         }
     }
+    checks.extend(expiries(api).await);
     match registry(api, name).await {
         Ok(found) => {
             let upstreams = found.registry_upstreams.len();
@@ -173,6 +177,24 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
             (checks, None)
         }
     }
+}
+
+/// Reports the certificates and tokens that expire soon, as far as the caller may see them.
+async fn expiries(api: &Api) -> Vec<Check> {
+    let all: Received<Vec<Expiry>> = match api.list("list what expires", "/api/v1/expiries", &[], EXPIRIES_MAX).await {
+        Ok(all) => all,
+        // The server has the previous version.
+        Err(error) if error.is_not_found() => return Vec::new(),
+        Err(error) => return vec![Check::failed("expiry", &error)],
+    };
+    let check = |Expiry { kind, name, group_id, days_left, .. }: &Expiry| {
+        let group = group_id.map(|group| format!(" of group {group}")).unwrap_or_default();
+        let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
+        let remedy = if kind == "token" { "create a new one for its clients, and revoke it" } else { "replace it" };
+        let says = format!("the {kind} `{}`{group} {when}: {remedy}", cell(name));
+        Check::new("expiry", (*days_left < DAYS_LEFT_MIN).then_some(false), says)
+    };
+    all.iter().filter(|expiry| expiry.days_left < WARN_DAYS).map(check).collect()
 }
 
 /// Warns about private upstreams without `owns`. That is not a failure: it may be intended.

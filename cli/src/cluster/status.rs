@@ -3,12 +3,13 @@
 use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
+use roadstead_gateway::expiry::days_until;
 use roadstead_proto::domain::time::{Timestamp, WrongClock};
 use roadstead_proto::wire::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 use roadstead_proto::wire::pb::meta::v1::FleetMember;
 use serde_json::{Value, json};
 
-use crate::written::{UNKNOWN, aligned, days_until, shown};
+use crate::written::{UNKNOWN, aligned, shown};
 
 const NODES: [&str; 10] =
     ["NODE", "ADDRESS", "ROLE", "VOTER", "APPLIED", "LAG", "LOG", "STATE", "CERTIFICATE", "VERSION"];

@@ -31,7 +31,7 @@ use crate::startup::listen::{self, ListenError, Listeners};
 use crate::startup::plane::{self, BlobsError};
 use crate::startup::probes::{SharedListener, StartingProbes};
 use crate::written::HostPort;
-use roadstead_gateway::upstream::transport::ReqwestExchange;
+use roadstead_gateway::upstream::{ReplaceableExchange, ReqwestExchange};
 
 /// Everything that is validated before the start.
 #[derive(Debug)]
@@ -88,10 +88,11 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let telemetry = Telemetry::new()?.with_token(settings.metrics_token.clone());
     // Without a bucket there is a shared directory: the settings were validated for that.
     let blobs = cluster.options.shared_directory.clone().unwrap_or_else(|| directory.blobs());
+    let [exchange, identities] = [exchange, identities].map(|exchange| Arc::new(ReplaceableExchange::new(exchange)));
     Certificates::default()
         .with_cluster(&cluster.tls, ProcessRole::Gateway, cluster.identity.as_ref())
-        .with_server(&settings.options.server_tls(), settings.certificate.as_ref())
-        .follow(&telemetry.meter(), stop.clone());
+        .with_pulls(&settings, &exchange, &identities)
+        .follow(telemetry.expiries(), stop.clone());
     let checksum_keys = plane::checksum_keys(&key.keyring);
     let storage = plane::blobs(&settings, blobs.clone(), &checksum_keys, &telemetry.meter()).await?;
     let regions = plane::regions(&settings, &cluster.region, &checksum_keys, &telemetry.meter())?;
@@ -135,8 +136,8 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         store: storage.store,
         segments: storage.segments,
         regions,
-        exchange: Arc::new(exchange),
-        identities: Arc::new(identities),
+        exchange,
+        identities,
         clock: Arc::new(SystemClock),
         keyring,
         telemetry,

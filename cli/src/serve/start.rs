@@ -25,7 +25,7 @@ use crate::startup::configure::{self, ConfigureError, Configured};
 use crate::startup::first_start;
 use crate::startup::listen::Listeners;
 use crate::startup::plane::{self, BlobsError, GatewayDirectories};
-use roadstead_gateway::upstream::transport::ReqwestExchange;
+use roadstead_gateway::upstream::{ReplaceableExchange, ReqwestExchange};
 
 /// Everything that is validated before the start.
 #[derive(Debug)]
@@ -77,9 +77,8 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let node_components = roadstead_node::Components { clock: clock.clone(), ..Default::default() };
     let meter = telemetry.meter();
     let node = Node::start(node_config, node_components).await?;
-    Certificates::default()
-        .with_server(&settings.options.server_tls(), settings.certificate.as_ref())
-        .follow(&meter, stop.clone());
+    let [exchange, identities] = [exchange, identities].map(|exchange| Arc::new(ReplaceableExchange::new(exchange)));
+    Certificates::default().with_pulls(&settings, &exchange, &identities).follow(telemetry.expiries(), stop.clone());
     node.ready().await?;
     let meta = node.meta();
 
@@ -118,8 +117,8 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         store: storage.store,
         segments: storage.segments,
         regions,
-        exchange: Arc::new(exchange),
-        identities: Arc::new(identities),
+        exchange,
+        identities,
         clock,
         keyring: key.keyring,
         telemetry,

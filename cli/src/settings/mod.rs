@@ -34,6 +34,6 @@ pub(crate) use layers::{FileError, Overrides, without_empty_variables, write_opt
 pub(crate) use options::PullOptions;
 pub(crate) use pulls::{
     ADMIN_TOKEN_VARIABLE, MetricsTokenError, RoleDefaults, SECRET_KEY_VARIABLE, Settings, SettingsError,
-    is_admin_token, is_token, metrics_token, resolve,
+    is_admin_token, is_token, metrics_token, read_transport, resolve,
 };
 pub(crate) use secret_reference::Variable;

@@ -162,12 +162,7 @@ pub(crate) fn resolve(
         upstreams: upstreams::resolve(&options.upstreams, options.cache_validity.0, variable)?,
         has_configured_upstreams,
         public_url: options.public_url.clone().map(public_url).transpose()?,
-        transport: Transport {
-            authorities: options.upstream_ca.clone().map(read_certificates).transpose()?,
-            connections: connections::read(&options.upstream_connections)?,
-            network: NetworkPolicy::opening(options.allow_upstream_networks.iter().map(|network| network.0).collect()),
-            ..Transport::default()
-        },
+        transport: read_transport(&options)?,
         proxies: Proxies::from_environment(variable)?,
         storage: storage::resolve(&options.storage, variable)?,
         admin_token: variable(ADMIN_TOKEN_VARIABLE).map(admin_token).transpose()?,
@@ -198,6 +193,16 @@ impl Settings {
         let buckets = self.storage.bucket.iter().chain(self.storage.regions.values());
         tokens.into_iter().flatten().chain(buckets.filter_map(|bucket| bucket.service.secret())).collect()
     }
+}
+
+/// The settings for connections to upstreams, with the content of their certificate files.
+pub(crate) fn read_transport(options: &PullOptions) -> Result<Transport, SettingsError> {
+    Ok(Transport {
+        authorities: options.upstream_ca.clone().map(read_certificates).transpose()?,
+        connections: connections::read(&options.upstream_connections)?,
+        network: NetworkPolicy::opening(options.allow_upstream_networks.iter().map(|network| network.0).collect()),
+        ..Transport::default()
+    })
 }
 
 fn public_url(text: String) -> Result<WebUrl, SettingsError> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use roadstead_gateway::config::Redirects;
 use roadstead_proto::domain::registry::RegionId;
+use roadstead_storage::cloud::ca_file::CaFile;
 use roadstead_storage::config::{
     Azure, Backend, Checksum, Cloud, Config, ConfigError, Gcs, S3, S3Credentials, Service,
 };
@@ -197,8 +198,9 @@ fn cloud(
     allow_http: Option<bool>,
     ca: Option<PathBuf>,
 ) -> Result<Cloud, StorageSettingsError> {
-    let certificates =
-        ca.map(|path| std::fs::read(&path).map_err(|source| StorageSettingsError::Ca { path, source })).transpose()?;
+    let certificates = ca
+        .map(|path| CaFile::read(path.clone()).map_err(|source| StorageSettingsError::Ca { path, source }))
+        .transpose()?;
     Ok(Cloud {
         service,
         prefix: prefix.unwrap_or_default(),

@@ -1,81 +1,113 @@
 //! Reads certificate files again when they change, and reports how long the certificates are valid.
 
+use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
-use opentelemetry::KeyValue;
-use opentelemetry::metrics::{Gauge, Meter};
+use roadstead_gateway::expiry::{Expiries, Expiring, days_until};
 use roadstead_gateway::server::ServerCertificate;
+use roadstead_gateway::upstream::connection::{self, ClientIdentity, OriginConnection, Transport};
+use roadstead_gateway::upstream::{ReplaceableExchange, ReqwestExchange};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::rpc::{Identity, IdentityPem, ProcessRole};
-use tokio::time::Instant;
+use roadstead_storage::cloud::ca_file::CaFile;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::exit::sentence;
-use crate::settings::tls::{ClusterTlsOptions, ServerPem, ServerTlsFiles, TlsError};
-use crate::written::days_until;
+use crate::settings::tls::{ClusterTlsOptions, ServerPem, ServerTlsFiles};
+use crate::settings::{PullOptions, Settings, read_transport};
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-const WARN_DAYS: i64 = 30;
-const WARN_EVERY: Duration = Duration::from_secs(24 * 3600);
 
-/// A certificate that this process uses.
-enum Certificate {
+/// Certificate files that are read and replaced together.
+enum CertificateFiles {
     /// For connections to nodes and other gateways.
     Cluster { files: ClusterTlsOptions, role: ProcessRole, identity: Identity, pem: Option<IdentityPem> },
     /// For clients.
     Server { files: ServerTlsFiles, certificate: ServerCertificate, pem: Option<ServerPem> },
+    /// For connections to upstreams and to identity providers.
+    Upstreams {
+        options: Box<PullOptions>,
+        transport: Transport,
+        upstreams: Arc<ReplaceableExchange>,
+        identities: Arc<ReplaceableExchange>,
+    },
+    /// For connections to a bucket.
+    Bucket { name: String, file: CaFile },
 }
 
-impl Certificate {
-    fn name(&self) -> &'static str {
+impl CertificateFiles {
+    fn name(&self) -> &str {
         match self {
             Self::Cluster { .. } => "cluster",
             Self::Server { .. } => "server",
+            Self::Upstreams { .. } => "upstreams",
+            Self::Bucket { name, .. } => name,
         }
     }
 
-    fn expires_at(&self) -> Timestamp {
-        match self {
-            Self::Cluster { identity, .. } => identity.expires_at(),
-            Self::Server { certificate, .. } => certificate.expires_at(),
-        }
-    }
-
-    /// Reads the files, and uses their content if it has changed.
-    fn refresh(&mut self) -> Result<(), TlsError> {
-        let is_changed = match self {
-            Self::Cluster { files, role, identity, pem } => {
-                let read = files.read(*role)?;
-                let is_changed = pem.is_some() && *pem != read;
-                if let Some(read) = read.as_ref().filter(|_| is_changed) {
-                    identity.replace(read)?;
-                }
-                *pem = read;
-                is_changed
+    /// Each file with the earliest time at which one of its certificates expires.
+    fn expiries(&self) -> Vec<(Expiring, Timestamp)> {
+        let file = |name: &str, at: Option<Timestamp>| Some((Expiring::File(name.to_owned()), at?));
+        let files = match self {
+            Self::Cluster { identity, .. } => {
+                vec![file("cluster", Some(identity.expires_at())), file("cluster_ca", identity.authority_expires_at())]
             }
-            Self::Server { files, certificate, pem } => {
-                let read = files.read()?;
-                let is_changed = pem.is_some() && *pem != read;
-                if let Some((chain, key)) = read.as_ref().filter(|_| is_changed) {
-                    certificate.replace(chain, key)?;
-                }
-                *pem = read;
-                is_changed
+            Self::Server { certificate, .. } => vec![file("server", Some(certificate.expires_at()))],
+            Self::Upstreams { transport, .. } => {
+                let of_ca = |ca: &Option<connection::Certificates>| ca.as_ref()?.expires_at();
+                let of_host = |OriginConnection { host, settings, .. }: &OriginConnection| {
+                    let client = settings.identity.as_ref().and_then(ClientIdentity::expires_at);
+                    [
+                        file(&format!("{host} ca"), of_ca(&settings.authorities)),
+                        file(&format!("{host} client_certificate"), client),
+                    ]
+                };
+                let for_all = file("upstream_ca", of_ca(&transport.authorities));
+                transport.connections.iter().flat_map(of_host).chain([for_all]).collect()
+            }
+            Self::Bucket { name, file: ca } => {
+                vec![file(name, connection::Certificates::from_pem(&ca.pem()).ok().and_then(|ca| ca.expires_at()))]
             }
         };
-        if is_changed {
-            let days_left = days_until(self.expires_at(), SystemClock.now());
-            info!(certificate = self.name(), days_left, "new connections use the new certificate");
+        files.into_iter().flatten().collect()
+    }
+
+    /// Reads the files, and uses their content if it has changed. Returns whether it has.
+    fn reload(&mut self) -> Result<bool, Box<dyn Error + Send + Sync>> {
+        match self {
+            // The first content is used in any case: the files may have changed since the settings were validated.
+            Self::Cluster { files, role, identity, pem } => {
+                let Some(read) = files.read(*role)?.filter(|read| Some(read) != pem.as_ref()) else { return Ok(false) };
+                identity.replace(&read)?;
+                Ok(pem.replace(read).is_some())
+            }
+            Self::Server { files, certificate, pem } => {
+                let Some(read) = files.read()?.filter(|read| Some(read) != pem.as_ref()) else { return Ok(false) };
+                certificate.replace(&read.0, &read.1)?;
+                Ok(pem.replace(read).is_some())
+            }
+            Self::Upstreams { options, transport, upstreams, identities } => {
+                let read = read_transport(options)?;
+                if read == *transport {
+                    return Ok(false);
+                }
+                let to_any_address = ReqwestExchange::new(&read.clone().to_any_address())?;
+                upstreams.replace(ReqwestExchange::new(&read)?);
+                identities.replace(to_any_address);
+                *transport = read;
+                Ok(true)
+            }
+            Self::Bucket { file, .. } => Ok(file.reload()?),
         }
-        Ok(())
     }
 }
 
 /// The certificates of a process.
 #[derive(Default)]
-pub(crate) struct Certificates(Vec<Certificate>);
+pub(crate) struct Certificates(Vec<CertificateFiles>);
 
 impl Certificates {
     pub(crate) fn with_cluster(
@@ -85,56 +117,67 @@ impl Certificates {
         identity: Option<&Identity>,
     ) -> Self {
         let (files, identity) = (files.clone(), identity.cloned());
-        self.0.extend(identity.map(|identity| Certificate::Cluster { files, role, identity, pem: None }));
+        self.0.extend(identity.map(|identity| CertificateFiles::Cluster { files, role, identity, pem: None }));
         self
     }
 
     pub(crate) fn with_server(mut self, files: &ServerTlsFiles, certificate: Option<&ServerCertificate>) -> Self {
         let (files, certificate) = (files.clone(), certificate.cloned());
-        self.0.extend(certificate.map(|certificate| Certificate::Server { files, certificate, pem: None }));
+        self.0.extend(certificate.map(|certificate| CertificateFiles::Server { files, certificate, pem: None }));
         self
     }
 
+    /// Adds the files of a process that serves pulls: for clients, upstreams, identity providers and buckets.
+    pub(crate) fn with_pulls(
+        mut self,
+        settings: &Settings,
+        upstreams: &Arc<ReplaceableExchange>,
+        identities: &Arc<ReplaceableExchange>,
+    ) -> Self {
+        let Settings { options, transport, storage, certificate, .. } = settings;
+        self.0.push(CertificateFiles::Upstreams {
+            options: Box::new(options.clone()),
+            transport: transport.clone(),
+            upstreams: Arc::clone(upstreams),
+            identities: Arc::clone(identities),
+        });
+        let regions = storage.regions.iter().map(|(region, bucket)| (format!("storage {region} ca"), bucket));
+        for (name, bucket) in storage.bucket.iter().map(|bucket| ("storage ca".to_owned(), bucket)).chain(regions) {
+            self.0.extend(bucket.certificates.clone().map(|file| CertificateFiles::Bucket { name, file }));
+        }
+        self.with_server(&options.server_tls(), certificate.as_ref())
+    }
+
     /// Follows the files in the background until `stop`.
-    pub(crate) fn follow(self, meter: &Meter, stop: CancellationToken) {
-        let days_left = meter
-            .i64_gauge("roadstead_certificate_days_left")
-            .with_description("Days until a certificate of this process expires")
-            .build();
-        for certificate in self.0 {
-            tokio::spawn(stop.clone().run_until_cancelled_owned(follow(certificate, days_left.clone())));
+    pub(crate) fn follow(self, expiries: &Expiries, stop: CancellationToken) {
+        for files in self.0 {
+            expiries.update(files.name(), &files.expiries(), SystemClock.now());
+            tokio::spawn(stop.clone().run_until_cancelled_owned(follow(files, expiries.clone())));
         }
     }
 }
 
-async fn follow(mut certificate: Certificate, gauge: Gauge<i64>) {
-    let (mut warned_at, mut failures): (Option<Instant>, _) = (None, 0);
+async fn follow(mut files: CertificateFiles, expiries: Expiries) {
+    let mut failures = 0_u32;
     let mut checks = tokio::time::interval(CHECK_EVERY);
     loop {
         checks.tick().await;
-        match certificate.refresh() {
-            Ok(()) => failures = 0,
-            Err(error) => {
-                failures += 1;
-                // Certificate and key are often replaced one after the other, so the first failure is no error yet.
-                if failures == 2 {
-                    let (certificate, reason) = (certificate.name(), sentence(&error));
-                    warn!(
-                        certificate,
-                        reason,
-                        "the certificate files cannot be used: new connections use the certificate that was read before"
-                    );
-                }
+        let reloaded = files.reload();
+        failures = if reloaded.is_ok() { 0 } else { failures.saturating_add(1) };
+        let (certificate, watched, now) = (files.name(), files.expiries(), SystemClock.now());
+        expiries.update(certificate, &watched, now);
+        match reloaded {
+            Ok(true) => {
+                let days_left = watched.iter().map(|(_, at)| days_until(*at, now)).min();
+                info!(certificate, days_left, "new connections use the new certificate");
             }
-        }
-        let days_left = days_until(certificate.expires_at(), SystemClock.now());
-        gauge.record(days_left, &[KeyValue::new("certificate", certificate.name())]);
-        if days_left < WARN_DAYS && warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
-            warned_at = Some(Instant::now());
-            warn!(
-                certificate = certificate.name(),
-                days_left, "the certificate expires soon: replace its files, a restart is not needed"
-            );
+            // Certificate and key are often replaced one after the other, so the first failure is no error yet.
+            Err(error) if failures == 2 => warn!(
+                certificate,
+                reason = sentence(&*error),
+                "the certificate files cannot be used: new connections use the certificate that was read before"
+            ),
+            Ok(false) | Err(_) => {}
         }
     }
 }

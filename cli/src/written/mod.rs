@@ -2,7 +2,7 @@
 //!
 //! | file | what it decides or holds |
 //! |---|---|
-//! | `span.rs` | durations: `30s`, `24h`, `7d`; days until a time |
+//! | `span.rs` | durations: `30s`, `24h`, `7d` |
 //! | `size.rs` | sizes in bytes: `512MiB`, `10GB` |
 //! | `log_format.rs` | the values of `--log-format` |
 //! | `host_port.rs` | `HOST:PORT`: which names and addresses are valid, and which are loopback |
@@ -43,5 +43,5 @@ pub(crate) use network::Network;
 pub(crate) use protected_images::ProtectedImages;
 pub(crate) use shell::shell_word;
 pub(crate) use size::{STORE_SIZE_MIN, SizeText};
-pub(crate) use span::{DurationText, days_until};
+pub(crate) use span::DurationText;
 pub(crate) use table::{UNKNOWN, aligned, shown};

@@ -4,8 +4,6 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use roadstead_proto::domain::time::Timestamp;
-
 /// A duration: `30s`, `5m`, `24h`, `7d`, `1h 30m`, or `0`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DurationText(pub(crate) Duration);
@@ -39,11 +37,6 @@ impl fmt::Display for DurationText {
         }
         if millis == 0 { f.write_str("0") } else { write!(f, "{millis}ms") }
     }
-}
-
-/// Days from `now` until `time`, rounded down; negative if it has passed.
-pub(crate) fn days_until(time: Timestamp, now: Timestamp) -> i64 {
-    (time.0.cast_signed() - now.0.cast_signed()).div_euclid(24 * 3600 * 1000)
 }
 
 #[cfg(test)]

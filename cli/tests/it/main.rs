@@ -10,6 +10,7 @@
 mod client;
 mod cluster;
 mod drain;
+mod expiry;
 mod first_start;
 mod listener_tls;
 mod listeners;

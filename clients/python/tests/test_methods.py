@@ -141,6 +141,7 @@ ENDPOINTS: List[Endpoint] = [
     ("T3", lambda c: c.delete_token(5), "DELETE", "/api/v1/tokens/5", None),
     ("T4", lambda c: c.create_login_token(), "POST", "/api/v1/login_tokens", {}),
     ("T5", lambda c: c.rotate_admin_token(), "POST", "/api/v1/admin_token", {}),
+    ("E1", lambda c: c.list_expiries(), "GET", "/api/v1/expiries?per_page=100", None),
     (
         "X1",
         lambda c: c.explain(7, "library/alpine:3.20"),

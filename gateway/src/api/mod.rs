@@ -15,6 +15,7 @@
 //! | `cache_entry` | fields of a cache entry, and the search in a list of them |
 //! | `cleanup_policy` | fields of a cleanup policy and of its last run |
 //! | `explanation` | fields of the answer where an image would come from |
+//! | `expiry` | fields of a certificate or token that expires |
 //! | `usage` | fields of usage statistics; the filters of the audit log |
 //! | `signing_key` | fields of a key that signs short-lived tokens |
 //! | `secrets` | fields of the report which keys encrypt the stored secrets |
@@ -38,6 +39,7 @@ mod cache_entry;
 mod claim_rule;
 mod cleanup_policy;
 mod connection_test;
+mod expiry;
 mod explanation;
 mod gitlab;
 mod group;
@@ -60,6 +62,7 @@ pub use cache_entry::{CacheEntry, CacheEntryQuery};
 pub use claim_rule::{ClaimRule, ClaimRuleFields};
 pub use cleanup_policy::{CleanupPolicy, CleanupPolicyFields, CleanupRun, CleanupStatus};
 pub use connection_test::ConnectionTest;
+pub use expiry::Expiry;
 pub use explanation::{
     DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Freshness, PermittedPuller, Verdict,
 };

@@ -35,6 +35,7 @@ use crate::cleanup::Cleaner;
 use crate::client_address::TrustedProxies;
 use crate::config::Config;
 use crate::credential_alerts;
+use crate::expiry_watch;
 use crate::health;
 use crate::known_repositories;
 use crate::load::Load;
@@ -202,6 +203,8 @@ impl Gateway {
         spawn(Box::pin(startup_tasks::run(meta, snapshots, Arc::clone(&self.services.keyring), stop.clone())));
         let (meta, session) = (Arc::clone(&self.services.meta), Arc::clone(&self.services.session));
         spawn(Box::pin(sweep::run(meta, session, Arc::clone(&self.services.clock), stop.clone())));
+        let (expiries, snapshots) = (self.services.expiries.clone(), Arc::clone(&self.services.snapshots));
+        spawn(Box::pin(expiry_watch::run(expiries, snapshots, Arc::clone(&self.services.clock), stop.clone())));
         spawn(Box::pin(Arc::clone(&self.services.clock_check).run(stop.clone())));
         let (meta, snapshot) = (Arc::clone(&self.services.meta), self.services.snapshots.current());
         let (client, stopped) = (Arc::clone(&self.services.fleet_reporter.client), stop.clone());

@@ -25,6 +25,7 @@ use crate::clock::GatewayClock;
 use crate::clock_check::ClockCheck;
 use crate::concurrency::ConcurrencyLimits;
 use crate::config::Config;
+use crate::expiry::Expiries;
 use crate::fetch::FetchContext;
 use crate::fetch::blobs::Blobs;
 use crate::fetch::fill::spool::SpoolSpace;
@@ -114,6 +115,7 @@ pub(super) struct Services {
     pub(super) clock_check: Arc<ClockCheck>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) health: Arc<Health>,
+    pub(super) expiries: Expiries,
     pub(super) meta: Arc<dyn MetaStore>,
     pub(super) session: Arc<Session>,
     pub(super) space_manager: Option<SpaceManager>,
@@ -166,6 +168,7 @@ impl Services {
         let (exchange, identities) = (named(exchange as Arc<dyn HttpExchange>), named(identities));
         let identity = dialer.identity().cloned();
         let metrics = Metrics::new(&telemetry.meter());
+        let expiries = telemetry.expiries().clone();
         let keyring = Arc::new(keyring);
         let snapshots = Arc::new(Snapshots::load(Arc::clone(&meta), Arc::clone(&keyring), Arc::clone(&clock)).await?);
         let metadata_cache = Arc::new(MetadataCache::new(Arc::clone(&meta), config.region.clone(), Arc::clone(&clock)));
@@ -277,6 +280,7 @@ impl Services {
         let unread = UnreadAnswers::default();
         let manage = Arc::new(Manage {
             scrubber: Arc::clone(&scrubber),
+            expiries: expiries.clone(),
             protected_images: config.storage.protected_images.clone(),
             warm_up: Arc::clone(&warm_up),
             draining: health.draining().clone(),
@@ -377,6 +381,7 @@ impl Services {
             clock_check,
             keyring,
             health,
+            expiries,
             meta,
             session,
             space_manager: Some(space_manager),

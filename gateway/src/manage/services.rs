@@ -20,6 +20,7 @@ use crate::auth::Authenticator;
 use crate::auth::challenge::PublicUrl;
 use crate::concurrency::ConcurrencyLimits;
 use crate::config::{AnonymousPull, Quotas};
+use crate::expiry::Expiries;
 use crate::meta::configuration_watch::Snapshots;
 use crate::refused_sign_ins::RefusedSignIns;
 use crate::resolve::Resolver;
@@ -59,6 +60,7 @@ pub struct Manage {
     /// What this gateway knows about the object store.
     pub(crate) objects: Arc<StoredObjects>,
     pub(crate) scrubber: Arc<Scrubber>,
+    pub(crate) expiries: Expiries,
     /// Images that are never evicted.
     pub(crate) protected_images: Vec<ProtectedImages>,
     pub(crate) warm_up: Arc<WarmUp>,

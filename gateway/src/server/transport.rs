@@ -58,7 +58,7 @@ impl ServerCertificate {
         Ok(())
     }
 
-    /// When the certificate expires.
+    /// When the certificate expires, or one of its intermediate certificates.
     pub fn expires_at(&self) -> Timestamp {
         self.0.load().expires_at
     }

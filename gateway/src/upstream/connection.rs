@@ -12,6 +12,8 @@ use super::network::NetworkPolicy;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use roadstead_proto::domain::registry::GroupId;
+use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::rpc::identity::first_expiry;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -207,6 +209,11 @@ impl Certificates {
         Ok(Self(certificates))
     }
 
+    /// The earliest time at which one of them expires.
+    pub fn expires_at(&self) -> Option<Timestamp> {
+        first_expiry(&self.0)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
         self.0.iter()
     }
@@ -249,6 +256,11 @@ impl ClientIdentity {
             Err(rustls::Error::InconsistentKeys(_)) => Err(PemError::OtherKey),
             Err(_) => Err(PemError::BadCertificate(1)),
         }
+    }
+
+    /// The earliest time at which a certificate of the chain expires.
+    pub fn expires_at(&self) -> Option<Timestamp> {
+        first_expiry(&self.chain)
     }
 
     /// Key and certificates as one PEM text for the HTTP client, without anything else that the files contained.

@@ -6,6 +6,7 @@
 //! | `dated_exchange` | passes the `Date` of each response to the clock of the gateway |
 //! | [`named_exchange`] | names this cluster in every request, so that it recognises loops |
 //! | [`transport`] | connection pools, HTTP/2 windows and pings; how long idle connections are kept; advice for TLS errors |
+//! | `replaceable_exchange` | replaces the transport when certificate files change |
 //! | [`connection`] | settings by host: trusted CAs, client certificate, HTTP version; the longest silence; errors in PEM files |
 //! | [`network`] | which addresses upstreams may not have (private, loopback, …); the limit on DNS lookups |
 //! | [`proxy`] | `HTTPS_PROXY`, `NO_PROXY` and others: which variable wins, and which values are invalid |
@@ -59,6 +60,7 @@ pub mod network;
 pub mod proxy;
 pub mod rate_limit;
 mod redirect;
+mod replaceable_exchange;
 mod request;
 mod sign_in;
 pub mod token;
@@ -66,4 +68,5 @@ pub mod transport;
 
 pub use client::UpstreamClient;
 pub use http_exchange::HttpExchange;
+pub use replaceable_exchange::ReplaceableExchange;
 pub use transport::ReqwestExchange;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// The modules of `src/`, from the bottom. Modules on the same level must not depend on each other, except for those in
 /// `ALLOWED`.
 const LEVELS: &[&[&str]] = &[
-    &["load", "cache_status", "client_address", "concurrency", "hashing", "log_limit", "loop_detection"],
+    &["load", "expiry", "cache_status", "client_address", "concurrency", "hashing", "log_limit", "loop_detection"],
     &["buffers", "unread_answers"],
     &[
         "config",
@@ -27,7 +27,7 @@ const LEVELS: &[&[&str]] = &[
     &["upstream", "metadata_cache", "startup_tasks"],
     &["auth", "known_repositories"],
     &["usage", "audit", "stored_objects"],
-    &["fleet", "credential_alerts", "refused_sign_ins", "api"],
+    &["fleet", "credential_alerts", "expiry_watch", "refused_sign_ins", "api"],
     &["lease"],
     &["policy", "clock_check", "sweep"],
     &["fetch", "cleanup"],

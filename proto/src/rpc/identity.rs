@@ -121,6 +121,7 @@ pub(super) struct MutualTls {
     clients: Arc<dyn ClientCertVerifier>,
     servers: Arc<WebPkiServerVerifier>,
     expires_at: Timestamp,
+    authority_expires_at: Option<Timestamp>,
 }
 
 impl fmt::Debug for Identity {
@@ -145,9 +146,19 @@ impl Identity {
         Ok(())
     }
 
-    /// When the certificate of this process expires.
+    /// When the certificate of this process expires, or one of its intermediate certificates.
     pub fn expires_at(&self) -> Timestamp {
         self.0.borrow().expires_at
+    }
+
+    /// When the first of the trusted authorities expires.
+    pub fn authority_expires_at(&self) -> Option<Timestamp> {
+        self.0.borrow().authority_expires_at
+    }
+
+    /// When the first of all these certificates expires.
+    pub fn renew_before(&self) -> Timestamp {
+        self.authority_expires_at().into_iter().fold(self.expires_at(), Timestamp::min)
     }
 
     /// Notifies of [`Identity::replace`].
@@ -219,7 +230,7 @@ struct Peer {
 impl Peer {
     fn new(chain: Option<&[CertificateDer<'static>]>, server: Option<ServerName<'static>>) -> Self {
         let chain = chain.unwrap_or_default().to_vec();
-        let expires_at = chain.iter().filter_map(|certificate| expiry(certificate).ok()).min().unwrap_or_default();
+        let expires_at = first_expiry(&chain).unwrap_or_default();
         Self { chain, expires_at, server }
     }
 
@@ -236,8 +247,10 @@ impl Peer {
 impl MutualTls {
     fn new(pem: &IdentityPem) -> Result<Self, CertificateError> {
         let mut authorities = RootCertStore::empty();
-        for authority in CertificateDer::pem_slice_iter(pem.authority.as_bytes()) {
-            authorities.add(authority?)?;
+        let trusted = CertificateDer::pem_slice_iter(pem.authority.as_bytes()).collect::<Result<Vec<_>, _>>()?;
+        let authority_expires_at = first_expiry(&trusted);
+        for authority in trusted {
+            authorities.add(authority)?;
         }
         let (authorities, provider) = (Arc::new(authorities), Arc::new(rustls::crypto::ring::default_provider()));
         let CertifiedKey { chain, key, expires_at } = CertifiedKey::from_pem(&pem.certificate, &pem.key)?;
@@ -258,7 +271,14 @@ impl MutualTls {
         client.resumption = Resumption::disabled();
         server.alpn_protocols = vec![b"h2".to_vec()];
         client.alpn_protocols.clone_from(&server.alpn_protocols);
-        Ok(Self { server: Arc::new(server), client: Arc::new(client), clients, servers, expires_at })
+        Ok(Self {
+            server: Arc::new(server),
+            client: Arc::new(client),
+            clients,
+            servers,
+            expires_at,
+            authority_expires_at,
+        })
     }
 }
 
@@ -268,7 +288,7 @@ pub struct CertifiedKey {
     /// The certificate, followed by its intermediate certificates.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
-    /// When the certificate expires.
+    /// When the first certificate of the chain expires.
     pub expires_at: Timestamp,
 }
 
@@ -277,7 +297,8 @@ impl CertifiedKey {
     /// If a text is no PEM.
     pub fn from_pem(certificate: &str, key: &Secret) -> Result<Self, CertificateError> {
         let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
-        let expires_at = expiry(chain.first().ok_or(CertificateError::Missing)?)?;
+        let leaf = expiry(chain.first().ok_or(CertificateError::Missing)?)?;
+        let expires_at = first_expiry(&chain).unwrap_or(leaf);
         Ok(Self { chain, key: PrivateKeyDer::from_pem_slice(key.expose().as_bytes())?, expires_at })
     }
 }
@@ -290,4 +311,9 @@ pub fn expiry(certificate: &CertificateDer<'_>) -> Result<Timestamp, Certificate
     let certificate = x509_cert::Certificate::from_der(certificate).map_err(|_| CertificateError::Validity)?;
     let not_after = certificate.tbs_certificate().validity().not_after.to_unix_duration();
     Ok(Timestamp::default().after(not_after))
+}
+
+/// The earliest time at which one of these certificates expires. Skips those whose validity cannot be read.
+pub fn first_expiry(certificates: &[CertificateDer<'_>]) -> Option<Timestamp> {
+    certificates.iter().filter_map(|certificate| expiry(certificate).ok()).min()
 }

@@ -11,8 +11,9 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::prefix::PrefixStore;
 use object_store::signer::Signer;
-use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
+use super::ca_file::Connector;
 use crate::config::{Azure, Checksum, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::object::Bucket;
 
@@ -30,11 +31,8 @@ const STORE_RETRY_WINDOW: Duration = Duration::from_secs(8);
 /// Why no client was created.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The certificates are not valid PEM.
-    #[error("invalid certificates for the object store: they have to be PEM")]
-    Certificates(#[source] object_store::Error),
     /// The service's settings are invalid or contradictory.
-    #[error("invalid settings or credentials for the object store")]
+    #[error("invalid settings, certificates or credentials for the object store")]
     Settings(#[source] object_store::Error),
     /// The HTTP client for testing signed URLs could not be created.
     #[error("failed to create the HTTP client for the object store")]
@@ -80,8 +78,8 @@ pub(crate) fn plain_http(cloud: &Cloud) -> Result<reqwest::Client, ClientError> 
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(STORE_CONNECT_TIMEOUT)
         .timeout(STORE_IDLE_TIMEOUT);
-    if let Some(pem) = &cloud.certificates {
-        let certificates = reqwest::Certificate::from_pem_bundle(pem).map_err(ClientError::Transport)?;
+    if let Some(file) = &cloud.certificates {
+        let certificates = reqwest::Certificate::from_pem_bundle(&file.pem()).map_err(ClientError::Transport)?;
         builder = builder.tls_certs_merge(certificates);
     }
     builder.build().map_err(ClientError::Transport)
@@ -101,7 +99,8 @@ fn s3(settings: &S3, cloud: &Cloud, endpoint: Option<&str>) -> Result<aws::Amazo
     };
     builder = builder
         .with_bucket_name(bucket)
-        .with_client_options(options(cloud)?)
+        .with_client_options(options(cloud))
+        .with_http_connector(Connector(cloud.certificates.clone()))
         .with_retry(retry())
         // Deletes objects one by one: many stores lack the bulk call, and it would save nothing here.
         .with_disable_bulk_delete(true);
@@ -146,7 +145,11 @@ fn gcs(
         Some(path) => GoogleCloudStorageBuilder::new().with_service_account_path(path.to_string_lossy()),
         None => GoogleCloudStorageBuilder::from_env(),
     };
-    builder = builder.with_bucket_name(bucket).with_client_options(options(cloud)?).with_retry(retry());
+    builder = builder
+        .with_bucket_name(bucket)
+        .with_client_options(options(cloud))
+        .with_http_connector(Connector(cloud.certificates.clone()))
+        .with_retry(retry());
     if let Some(endpoint) = endpoint {
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
@@ -166,7 +169,8 @@ fn azure(
     builder = builder
         .with_account(account)
         .with_container_name(container)
-        .with_client_options(options(cloud)?)
+        .with_client_options(options(cloud))
+        .with_http_connector(Connector(cloud.certificates.clone()))
         .with_retry(retry());
     if let Some(endpoint) = endpoint {
         builder = builder.with_endpoint(endpoint.trim_end_matches('/').to_owned());
@@ -175,18 +179,12 @@ fn azure(
 }
 
 /// Timeouts limit silence, never a whole request: a large read at the pace of a slow client may take hours.
-fn options(cloud: &Cloud) -> Result<ClientOptions, ClientError> {
-    let mut options = ClientOptions::new()
+fn options(cloud: &Cloud) -> ClientOptions {
+    ClientOptions::new()
         .with_allow_http(cloud.allow_http)
         .with_timeout_disabled()
         .with_read_timeout(STORE_IDLE_TIMEOUT)
-        .with_connect_timeout(STORE_CONNECT_TIMEOUT);
-    if let Some(pem) = &cloud.certificates {
-        for certificate in Certificate::from_pem_bundle(pem).map_err(ClientError::Certificates)? {
-            options = options.with_root_certificate(certificate);
-        }
-    }
-    Ok(options)
+        .with_connect_timeout(STORE_CONNECT_TIMEOUT)
 }
 
 fn retry() -> RetryConfig {
@@ -266,7 +264,9 @@ mod tests {
 
     #[test]
     fn invalid_certificates_and_missing_keys_are_reported_without_a_request() {
-        let pem = Some(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".to_vec());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
+        let pem = Some(crate::cloud::ca_file::CaFile::read(file.path().to_owned()).unwrap());
         assert!(connect(&Cloud { certificates: pem, ..cloud(s3(None)) }).is_err());
         let missing = Some(PathBuf::from("/nowhere/at/all"));
         let gcs = Service::Gcs(Gcs { bucket: "images".to_owned(), credentials_file: missing });

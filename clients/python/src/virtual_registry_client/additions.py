@@ -8,6 +8,7 @@ from typing import Dict, Iterator, List, Optional, Sequence, Union, cast
 from .answers import (
     AuditRecord,
     CreatedToken,
+    Expiry,
     Explanation,
     Group,
     LoginToken,
@@ -216,6 +217,10 @@ class Additions:
     def rotate_admin_token(self) -> CreatedToken:
         """Replaces the admin token. The previous one is never accepted again, and the server does not return the new one again."""
         return cast(CreatedToken, self._transport.json("POST", "/api/v1/admin_token", body={}))
+
+    def list_expiries(self) -> List[Expiry]:
+        """Lists the certificates and tokens that expire, the earliest first. Only an admin sees all of them."""
+        return cast(List[Expiry], list(self._transport.pages("/api/v1/expiries")))
 
     def create_login_token(self) -> LoginToken:
         """Creates a password for `docker login`, valid for an hour and for pulls only."""

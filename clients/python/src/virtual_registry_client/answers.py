@@ -181,6 +181,16 @@ class CreatedToken(Token):
     token: str
 
 
+class Expiry(TypedDict):
+    """A certificate or a token that expires."""
+
+    kind: str
+    name: str
+    group_id: Optional[int]
+    expires_at: str
+    days_left: int
+
+
 class LoginToken(TypedDict):
     """A short-lived password for pulls."""
 

@@ -9,6 +9,7 @@
 //! | `upstreams` | creates or changes an upstream with its rules in one step (VU1 to VU4) |
 //! | `rules` | shows and replaces the rules that allow or deny images of an upstream (RU1, RU2) |
 //! | `tokens` | creates tokens: random value, expiry; lists and revokes them; replaces the admin token (T1 to T5) |
+//! | `expiries` | certificates and tokens that expire, and which of them a caller sees (E1) |
 //! | `signing_keys` | adds and retires the keys that sign short-lived tokens; which one signs (K1 to K3) |
 //! | `secrets` | which keys encrypt the stored secrets; encrypts them again after a key change (S1, S2) |
 //! | `explain` | where an image would come from, whether its copy is fresh, and its last failed pull (X1) |
@@ -28,6 +29,7 @@
 
 mod audit;
 mod claim_rules;
+mod expiries;
 mod explain;
 mod gitlab;
 mod groups;
@@ -61,6 +63,7 @@ pub(super) fn routes() -> Vec<Route> {
         upstreams::routes(),
         rules::routes(),
         tokens::routes(),
+        expiries::routes(),
         signing_keys::routes(),
         secrets::routes(),
         identity_providers::routes(),

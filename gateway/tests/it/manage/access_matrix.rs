@@ -170,7 +170,7 @@ impl ManagementWorld {
                 self.policy(group, false).await;
                 of(group, Some(json!({})))
             }
-            "G1" | "W1" => Case::new(About::Everyone, plain, None),
+            "G1" | "W1" | "E1" => Case::new(About::Everyone, plain, None),
             "T4" => Case::new(About::Everyone, plain, Some(json!({}))),
             "X1" => {
                 let path = format!("{plain}?registry_id={registry}&image=library/alpine:3.20");

@@ -71,6 +71,27 @@ async fn an_expired_token_frees_its_name_at_once_and_is_removed_later() {
 }
 
 #[tokio::test]
+async fn the_days_until_a_token_expires_are_reported_until_it_is_revoked() {
+    const DAY: u64 = 24 * 3600;
+    let office = ManagementWorld::open().await;
+    let create = async |name: &str, seconds: u64| {
+        let body = json!({ "name": name, "group_id": 1, "role": "reader", "expires_in_seconds": seconds });
+        office.admin().post("/api/v1/tokens", body).await
+    };
+    create("one-job", 3600).await;
+    let created = create("ci", 90 * DAY).await;
+    office.world.clock.advance(Duration::from_secs(70 * DAY));
+    let has_metric = async |part| office.world.counted("roadstead_token_days_left", part).await;
+    eventually("the metric follows the clock", async || has_metric(r#"{group="1",token="ci"} 20"#).await).await;
+    let owner = office.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
+    for (client, days) in [(office.admin(), vec![json!(20)]), (owner, vec![json!(20)]), (office.maintainer(), vec![])] {
+        assert_eq!(client.get("/api/v1/expiries").await.each("days_left"), days);
+    }
+    office.admin().delete(&format!("/api/v1/tokens/{}", created.id())).await;
+    eventually("no token has a metric", async || !has_metric("token=").await).await;
+}
+
+#[tokio::test]
 async fn invalid_tokens_are_refused() {
     let office = ManagementWorld::open().await;
     let admin = office.admin();

@@ -1,0 +1,41 @@
+//! A transport that is replaced while the gateway runs, when its certificate files change.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use async_trait::async_trait;
+use roadstead_proto::domain::upstream::UpstreamUrl;
+
+use super::forbidden_address::ForbiddenAddress;
+use super::http_exchange::{ExchangeError, HttpExchange, HttpRequest, HttpResponse};
+use super::transport::ReqwestExchange;
+
+/// Sends each request with the latest transport.
+#[derive(Debug)]
+pub struct ReplaceableExchange(ArcSwap<ReqwestExchange>);
+
+impl ReplaceableExchange {
+    pub fn new(exchange: ReqwestExchange) -> Self {
+        Self(ArcSwap::from_pointee(exchange))
+    }
+
+    /// Running requests keep their connections. Later ones open new connections.
+    pub fn replace(&self, exchange: ReqwestExchange) {
+        self.0.store(Arc::new(exchange));
+    }
+}
+
+#[async_trait]
+impl HttpExchange for ReplaceableExchange {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        self.0.load_full().send(request).await
+    }
+
+    async fn permits(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
+        self.0.load_full().permits(url).await
+    }
+
+    async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
+        self.0.load_full().reveals_network(url).await
+    }
+}

@@ -1,0 +1,99 @@
+//! The file with the certificate authorities of an object store, and HTTP clients that follow its changes.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+};
+use object_store::{Certificate, ClientOptions};
+
+/// A PEM file with certificates to trust in addition to those of the system. Clones share its content.
+#[derive(Debug, Clone)]
+pub struct CaFile {
+    path: PathBuf,
+    pem: Arc<Mutex<Bytes>>,
+}
+
+impl PartialEq for CaFile {
+    fn eq(&self, other: &Self) -> bool {
+        self.path == other.path
+    }
+}
+
+impl Eq for CaFile {}
+
+impl CaFile {
+    /// Reads the file. Its content is validated when a bucket is opened.
+    pub fn read(path: PathBuf) -> io::Result<Self> {
+        Ok(Self { pem: Arc::new(Mutex::new(std::fs::read(&path)?.into())), path })
+    }
+
+    /// The content in use.
+    pub fn pem(&self) -> Bytes {
+        self.pem.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Reads the file again, and returns whether it has changed. Later requests then use new connections. After an error,
+    /// the previous content stays in use.
+    pub fn reload(&self) -> io::Result<bool> {
+        let pem = Bytes::from(std::fs::read(&self.path)?);
+        if pem == self.pem() {
+            return Ok(false);
+        }
+        if Certificate::from_pem_bundle(&pem).map_err(io::Error::other)?.is_empty() {
+            return Err(io::Error::other(format!("{} has no PEM certificate", self.path.display())));
+        }
+        trusting(&pem, ClientOptions::new()).map_err(io::Error::other)?;
+        *self.pem.lock().unwrap_or_else(PoisonError::into_inner) = pem;
+        Ok(true)
+    }
+}
+
+fn trusting(pem: &[u8], options: ClientOptions) -> object_store::Result<HttpClient> {
+    let options = Certificate::from_pem_bundle(pem)?.into_iter().fold(options, ClientOptions::with_root_certificate);
+    ReqwestConnector::default().connect(&options)
+}
+
+/// Creates the HTTP clients of a bucket.
+#[derive(Debug)]
+pub(super) struct Connector(pub(super) Option<CaFile>);
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let Some(file) = self.0.clone() else { return ReqwestConnector::default().connect(options) };
+        let pem = file.pem();
+        let client = trusting(&pem, options.clone())?;
+        Ok(HttpClient::new(ReloadingClient { file, options: options.clone(), current: Mutex::new((pem, client)) }))
+    }
+}
+
+#[derive(Debug)]
+struct ReloadingClient {
+    file: CaFile,
+    options: ClientOptions,
+    /// The client, and the content of the file that it trusts.
+    current: Mutex<(Bytes, HttpClient)>,
+}
+
+impl ReloadingClient {
+    fn client(&self) -> object_store::Result<HttpClient> {
+        let (pem, mut current) = (self.file.pem(), self.current.lock().unwrap_or_else(PoisonError::into_inner));
+        // Compared by address, because a file may have hundreds of certificates. `current` keeps its address from being reused.
+        if current.0.as_ptr() != pem.as_ptr() {
+            *current = (pem.clone(), trusting(&pem, self.options.clone())?);
+        }
+        Ok(current.1.clone())
+    }
+}
+
+#[async_trait]
+impl HttpService for ReloadingClient {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let client = self.client().map_err(|error| HttpError::new(HttpErrorKind::Connect, error))?;
+        client.execute(request).await
+    }
+}
