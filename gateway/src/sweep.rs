@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::outcome::Outcome;
+use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::meta::{MetaError, MetaStore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+use crate::clock::GatewayClock;
 use crate::lease::Session;
+use crate::meta::configuration_watch::Snapshots;
 
 /// How often the clock is read.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -21,20 +24,29 @@ const HOUR_MILLISECONDS: u64 = 3600 * 1000;
 const STEP_PAUSE: Duration = Duration::from_millis(50);
 
 /// Works until `stop`, whenever this gateway has the oldest session of the cluster.
-pub async fn run(meta: Arc<dyn MetaStore>, session: Arc<Session>, clock: Arc<dyn Clock>, stop: CancellationToken) {
+pub async fn run(
+    meta: Arc<dyn MetaStore>,
+    session: Arc<Session>,
+    snapshots: Arc<Snapshots>,
+    clock: Arc<GatewayClock>,
+    stop: CancellationToken,
+) {
     let work = async {
-        let mut completed_in = None;
+        let mut completed_for = None;
         loop {
             sleep(CHECK_EVERY).await;
-            let hour = clock.now().0 / HOUR_MILLISECONDS;
-            if completed_in == Some(hour)
+            let confirmed = clock.confirmed().unwrap_or_default();
+            // A change of the configuration may have deleted a registry.
+            let state =
+                Some(([clock.now(), confirmed].map(|time| time.0 / HOUR_MILLISECONDS), snapshots.current().revision));
+            if completed_for == state
                 || session.is_unavailable()
                 || !session.has_oldest_session(&session.fleet().gateways)
             {
                 continue;
             }
-            match sweep(&*meta).await {
-                Ok(()) => completed_in = Some(hour),
+            match sweep(&*meta, confirmed).await {
+                Ok(()) => completed_for = state,
                 Err(error) => {
                     debug!(%error, "obsolete rows could not be removed from the metadata: this is tried again")
                 }
@@ -44,9 +56,9 @@ pub async fn run(meta: Arc<dyn MetaStore>, session: Arc<Session>, clock: Arc<dyn
     stop.run_until_cancelled(work).await;
 }
 
-async fn sweep(meta: &dyn MetaStore) -> Result<(), MetaError> {
+async fn sweep(meta: &dyn MetaStore, confirmed: Timestamp) -> Result<(), MetaError> {
     let mut removed = 0;
-    while let Outcome::Swept { rows, is_complete } = meta.propose(Command::Sweep).await? {
+    while let Outcome::Swept { rows, is_complete } = meta.propose(Command::Sweep(confirmed)).await? {
         removed += rows;
         if is_complete {
             break;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::daily::Day;
 use roadstead_storage::floor::volume_of;
 use tokio::time::{sleep, timeout};

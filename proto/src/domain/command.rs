@@ -232,8 +232,9 @@ pub enum Command {
     },
     /// Removes the next entries that a purge, a change or a deletion of their upstream made void.
     DropVoid,
-    /// Removes the next rows that have expired, or whose subject no longer exists. Does nothing if that was completed today.
-    Sweep,
+    /// Removes the next rows that have expired, or whose subject no longer exists. Does nothing if that was completed today. What cannot be
+    /// restored must have expired by this time too, which other machines have confirmed.
+    Sweep(Timestamp),
     /// Replaces the next recorded times that lie in the future, because a clock was ahead. Refused unless the time of the proposal
     /// agrees with this one, which other machines have confirmed.
     RepairTimes(Timestamp),

@@ -163,6 +163,8 @@ pub enum ObjectIndexing {
 pub struct SweepProgress {
     /// The day on which it began.
     pub day: Day,
+    /// The day that other machines had confirmed then.
+    pub confirmed_day: Day,
     /// The id of the table that is being examined; 0 after the last one.
     pub table: u32,
     /// The last key of that table that was examined.

@@ -5,18 +5,19 @@
 
 use super::rows::{load, store};
 use super::table::{self, Table, id_key};
-use super::{ApplyError, Context};
+use super::{ApplyError, Context, sweep};
 use crate::domain::daily::{DailyUse, Day, UseCounts};
 use crate::domain::limits;
 use crate::domain::outcome::Outcome;
 use crate::domain::registry::{GroupId, Registry};
 use crate::domain::row::DayRows;
 
-/// Adds to the counts. Pulls of deleted registries, or older than the retention time, are ignored. Pulls that get no row of their
+/// Adds to the counts. Pulls of deleted registries are ignored, and old ones until the first sweep. Pulls that get no row of their
 /// own are added to the registry's common row of that day.
 pub(super) fn record(context: &mut Context<'_>, uses: &[DailyUse]) -> Result<Outcome, ApplyError> {
     let today = Day::of(context.counters.now);
-    let oldest = today.before(limits::DAILY_KEPT_DAYS);
+    // The sweep takes a wrong clock into account.
+    let oldest = if sweep::has_run(context)? { Day(0) } else { today.before(limits::DAILY_KEPT_DAYS) };
     remove_before(context, oldest)?;
     for DailyUse { day, registry, of: subject, counts } in uses {
         // Each registry has one common row per day. Only existing registries are accepted, which limits their number.
@@ -54,7 +55,7 @@ fn reserve_row(context: &mut Context<'_>, day: Day, group: GroupId) -> Result<bo
     Ok(true)
 }
 
-/// Removes some rows of days before `oldest`. The daily sweep removes the others.
+/// Removes some rows of days before `oldest`. The next report continues.
 fn remove_before(context: &mut Context<'_>, oldest: Day) -> Result<(), ApplyError> {
     for table in [Table::DailyUses, Table::DayRows] {
         let rows = context.rows.scan(table, &[], None, limits::DAILY_REMOVED_AT_ONCE)?;

@@ -234,7 +234,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::RecordRoute(key, route) => entries::record_route(context, key, route),
         Command::RepairTimes(confirmed) => time_repair::step(context, *confirmed),
         Command::DropVoid => void_entries::drop_next(context),
-        Command::Sweep => sweep::step(context),
+        Command::Sweep(confirmed) => sweep::step(context, *confirmed),
         Command::RecordUsage { region, touches } => entries::record_usage(context, region.as_ref(), touches),
         Command::RecordDailyUsage(uses) => daily::record(context, uses),
     }

@@ -2,6 +2,8 @@
 //!
 //! The commands that make a row obsolete often cannot find it, or would have to remove too many. So the sweep reads these
 //! tables completely, a thousand rows per command. Its progress is stored, so that any gateway can continue it.
+//!
+//! The clock may be ahead. Tokens, tags and statistics cannot be restored, so their age counts only up to a confirmed time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,23 +53,27 @@ const TABLES: [Table; 10] = [
 /// The key of the one row of `Table::Sweep`.
 const PROGRESS_KEY: &[u8] = &[];
 
-/// Examines the next rows. Begins a new sweep if the last one is complete and began on another day.
-pub(super) fn step(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
+/// Examines the next rows. Begins a new sweep if the last one is complete, and began on another day.
+pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Outcome, ApplyError> {
+    let confirmed = confirmed.min(context.counters.now);
     let today = Day::of(context.counters.now);
-    let SweepProgress { day, table, mut after } = match load::<SweepProgress>(context.rows, Table::Sweep, PROGRESS_KEY)?
-    {
-        Some(progress) if progress.table != 0 || progress.day == today => progress,
-        _ => SweepProgress { day: today, table: TABLES[0].id().into(), after: None },
+    let is_current = |progress: &SweepProgress| progress.day == today && progress.confirmed_day >= Day::of(confirmed);
+    let progress = match load::<SweepProgress>(context.rows, Table::Sweep, PROGRESS_KEY)? {
+        Some(progress) if progress.table != 0 => progress,
+        Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
+        _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
     };
+    let (table, mut after) = (progress.table, progress.after.clone());
     let mut tables = TABLES.into_iter().skip_while(|other| u32::from(other.id()) != table).peekable();
-    let (mut sweep, mut left, mut removed) = (Sweep::new(context)?, limits::CLEANUP_STEP, 0);
+    let (mut sweep, mut left, mut removed) = (Sweep::new(context, confirmed)?, limits::CLEANUP_STEP, 0);
     while let Some(&table) = tables.peek()
         && left > 0
     {
         let mut rows = context.rows.scan(table, &[], after.as_deref(), left)?;
         if matches!(table, Table::DailyUses | Table::DayRows) {
             // The keys begin with the day, so no later row is obsolete either.
-            let oldest = table::daily_prefix(today.before(limits::DAILY_KEPT_DAYS), None);
+            let oldest =
+                table::daily_prefix(day_of_statistics(context, confirmed)?.before(limits::DAILY_KEPT_DAYS), None);
             rows.retain(|(key, _)| *key < oldest);
         }
         for (key, value) in &rows {
@@ -78,12 +84,47 @@ pub(super) fn step(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
         tables.next_if(|_| left > 0);
     }
     let table = tables.peek().map_or(0, |table| table.id().into());
-    store(context.rows, Table::Sweep, PROGRESS_KEY, &SweepProgress { day, table, after })?;
-    Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && day == today })
+    let progress = SweepProgress { table, after, ..progress };
+    store(context.rows, Table::Sweep, PROGRESS_KEY, &progress)?;
+    Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
+}
+
+/// Whether a sweep has ever run. Before that, the nodes may be of a version without it.
+pub(super) fn has_run(context: &Context<'_>) -> Result<bool, RowsError> {
+    exists(context, Table::Sweep, PROGRESS_KEY)
+}
+
+/// The day up to which the age of statistics counts. That is today also without a confirmation, if pulls were counted on both days
+/// before: each day adds rows, and a clock that is wrong for a moment does not pass through three days.
+fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day, RowsError> {
+    let today = Day::of(context.counters.now);
+    for day in [today.before(1), today.before(2)] {
+        if context.rows.scan(Table::DailyUses, &table::daily_prefix(day, None), None, 1)?.is_empty() {
+            return Ok(Day::of(confirmed));
+        }
+    }
+    Ok(today)
+}
+
+/// Runs between the daily sweeps. No quota counts routes, so a group could fill the metadata by creating and deleting registries.
+fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
+    let mut after = None;
+    while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
+        let registry = key.first_chunk::<8>().ok_or_else(|| RowsError::invalid_key(Table::Routes))?;
+        if !exists(context, Table::Registries, registry)? {
+            let routes = context.rows.scan(Table::Routes, registry, None, limits::CLEANUP_STEP)?;
+            routes.iter().try_for_each(|(key, _)| context.rows.delete(Table::Routes, key))?;
+            return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
+        }
+        // No repository name contains this byte.
+        after = Some([&registry[..], &[u8::MAX]].concat());
+    }
+    Ok(Outcome::Swept { rows: 0, is_complete: true })
 }
 
 /// What one step has read of the configuration.
 struct Sweep {
+    confirmed: Timestamp,
     links: Vec<Link>,
     /// The upstreams that are not the last one of some registry. Their tags keep lower upstreams from delivering these names.
     reserving: BTreeSet<UpstreamId>,
@@ -92,12 +133,12 @@ struct Sweep {
 }
 
 impl Sweep {
-    fn new(context: &Context<'_>) -> Result<Self, ApplyError> {
+    fn new(context: &Context<'_>, confirmed: Timestamp) -> Result<Self, ApplyError> {
         let links = links::all(context)?;
         let positions: BTreeSet<_> = links.iter().map(|link| (link.registry, link.position)).collect();
         let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position + 1));
         let reserving = links.iter().filter(has_lower).map(|link| link.upstream).collect();
-        Ok(Self { links, reserving, epochs: BTreeMap::new() })
+        Ok(Self { confirmed, links, reserving, epochs: BTreeMap::new() })
     }
 
     /// Returns whether the row was removed.
@@ -115,7 +156,7 @@ impl Sweep {
             Table::DailyUses | Table::DayRows => true,
             Table::Tokens => {
                 let token: Token = decode(value)?;
-                let is_obsolete = token.expires_at.is_some_and(|at| is_older(at, EXPIRED_TOKEN_KEPT));
+                let is_obsolete = token.expires_at.is_some_and(|at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT);
                 if is_obsolete {
                     tokens::revoke(context, token.id)?;
                 }
@@ -192,7 +233,7 @@ impl Sweep {
         if !is_void && exists(context, Table::ContentAccess, &manifest)? {
             return Ok(false);
         }
-        Ok(context.counters.now.since(last_used::at(context, entry, tag.checked_at)?) > kept)
+        Ok(self.confirmed.since(last_used::at(context, entry, tag.checked_at)?) > kept)
     }
 
     fn epoch(&mut self, context: &Context<'_>, id: UpstreamId) -> Result<Option<Epoch>, ApplyError> {

@@ -18,7 +18,7 @@ use crate::domain::object::{StoreUsage, StoredObject};
 use crate::domain::outcome::Outcome;
 use crate::domain::principal::{SigningKey, Token};
 use crate::domain::refusal::Refusal;
-use crate::domain::row::{Cleanup, LastNeeded, LastUse, TimeRepair};
+use crate::domain::row::{Cleanup, LastNeeded, LastUse, Purge, TimeRepair};
 use crate::domain::time::{SERVER_CLOCK_TOLERANCE, Timestamp};
 use crate::domain::upstream::Upstream;
 use crate::wire::Record;
@@ -37,6 +37,7 @@ const REPAIRS: &[(Table, Repair)] = &[
     (Table::Tags, tag),
     (Table::Routes, rewrite::<Route>),
     (Table::Usage, rewrite::<Usage>),
+    (Table::Purges, rewrite::<Purge>),
     (Table::DailyUses, daily_use),
     (Table::DayRows, day_rows),
     (Table::Needs, rewrite::<LastNeeded>),
@@ -149,6 +150,12 @@ impl HasTimes for Route {
 }
 
 impl HasTimes for LastUse {
+    fn repair(&mut self, now: Timestamp) {
+        at_most([&mut self.at], now);
+    }
+}
+
+impl HasTimes for Purge {
     fn repair(&mut self, now: Timestamp) {
         at_most([&mut self.at], now);
     }

@@ -179,7 +179,7 @@ fn command_to(command: &Command) -> pb::proposal::Command {
         }
         Command::RepairTimes(confirmed) => Pb::RepairTimes(pb::RepairTimes { confirmed: confirmed.0 }),
         Command::DropVoid => Pb::DropVoid(pb::DropVoid {}),
-        Command::Sweep => Pb::Sweep(pb::Sweep {}),
+        Command::Sweep(confirmed) => Pb::Sweep(pb::Sweep { confirmed: confirmed.0 }),
         Command::RecordUsage { region, touches } => Pb::RecordUsage(pb::RecordUsage {
             region: region.as_ref().map(|region| region.as_str().to_owned()).unwrap_or_default(),
             touches: touches
@@ -324,7 +324,7 @@ fn command_from(command: pb::proposal::Command) -> Result<Command, DecodeError> 
         ),
         Pb::RepairTimes(m) => Command::RepairTimes(Timestamp(m.confirmed)),
         Pb::DropVoid(pb::DropVoid {}) => Command::DropVoid,
-        Pb::Sweep(pb::Sweep {}) => Command::Sweep,
+        Pb::Sweep(m) => Command::Sweep(Timestamp(m.confirmed)),
         Pb::RecordUsage(m) => Command::RecordUsage {
             region: if m.region.is_empty() { None } else { Some(region(&m.region, "RecordUsage")?) },
             touches: m.touches.into_iter().map(touch_from).collect::<Result<_, _>>()?,

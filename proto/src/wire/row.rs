@@ -128,11 +128,16 @@ impl Record for SweepProgress {
     type Message = pb::SweepProgress;
 
     fn to_message(&self) -> pb::SweepProgress {
-        pb::SweepProgress { day: self.day.0, table: self.table, after: self.after.clone() }
+        pb::SweepProgress {
+            day: self.day.0,
+            confirmed_day: self.confirmed_day.0,
+            table: self.table,
+            after: self.after.clone(),
+        }
     }
 
     fn from_message(m: pb::SweepProgress) -> Result<Self, DecodeError> {
-        Ok(Self { day: Day(m.day), table: m.table, after: m.after })
+        Ok(Self { day: Day(m.day), confirmed_day: Day(m.confirmed_day), table: m.table, after: m.after })
     }
 }
 

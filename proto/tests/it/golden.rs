@@ -520,7 +520,7 @@ fn commands_of_the_management_api() {
         (Command::IndexEntries, "ba0100"),
         (Command::IndexObjects, "ea0200"),
         (Command::DropVoid, "8a0300"),
-        (Command::Sweep, "aa0300"),
+        (Command::Sweep(Timestamp(5)), "aa03020805"),
         (Command::RepairTimes(Timestamp(5)), "f203020805"),
         (
             Command::SetAdminToken(TokenHash([7; 32])),

@@ -133,7 +133,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => Just(Command::IndexEntries),
         1 => Just(Command::IndexObjects),
         1 => Just(Command::DropVoid),
-        1 => Just(Command::Sweep),
+        1 => Just(Command::Sweep(Timestamp(u64::MAX))),
         1 => Just(Command::RepairTimes(Timestamp(0))),
         1 => (0u64..9).prop_map(|live_bytes| Command::EvictObjects(EvictObjects {
             region: RegionId::default_region(),

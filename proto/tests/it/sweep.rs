@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_proto::domain::command::{Command, CreateToken};
+use roadstead_proto::domain::command::{Command, CreateToken, PutToken};
 use roadstead_proto::domain::daily::{AccountName, DailyUse, Day, PullSubject, UseCounts};
 use roadstead_proto::domain::entry::{Absence, ContentKind, EntryRef, Route, TagKey, Touch};
 use roadstead_proto::domain::epoch::Revision;
@@ -33,7 +33,7 @@ impl World {
     fn sweep_after_days(&mut self, days: u32) {
         self.now = self.now.after(DAY * days);
         while matches!(self.propose(Command::DropVoid), Ok(Outcome::VoidDropped { is_complete: false, .. })) {}
-        while matches!(self.propose(Command::Sweep), Ok(Outcome::Swept { is_complete: false, .. })) {}
+        while matches!(self.propose(Command::Sweep(self.now)), Ok(Outcome::Swept { is_complete: false, .. })) {}
     }
 
     /// Pulls the tag `app:<name>` through a registry, whose higher upstreams do not have it.
@@ -163,4 +163,53 @@ fn the_documentation_says_for_each_table_what_removes_its_rows() {
     for table in Table::ALL {
         assert!(page.contains(&format!("`{}`", table.name())), "{}", table.name());
     }
+}
+
+#[test]
+fn the_routes_of_a_deleted_registry_go_on_the_same_day() {
+    let (mut world, registry, [upstream]) = World::with_upstreams(["hub"]);
+    let deleted = world.registry("default", "deleted");
+    world.link(deleted, upstream);
+    for registry in [registry, deleted] {
+        world.pull_through(registry, &[], upstream, "1");
+    }
+    world.sweep_after_days(0);
+    world.propose(Command::DeleteRegistry(deleted)).unwrap();
+    world.sweep_after_days(0);
+    assert_eq!(world.rows_in(Table::Routes), 1);
+}
+
+#[test]
+fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
+    let (mut world, registry, [private, _]) = World::with_upstreams(["private", "hub"]);
+    world.pull_through(registry, &[], private, "1");
+    world.propose(Command::PurgeUpstream(private)).unwrap();
+    let (hash, expires_at) = (TokenHash::of("rst_ci"), Some(world.now.after(DAY)));
+    let token = PutToken { name: "ci".into(), hash, group: GroupId(1), role: Role::Reader, expires_at };
+    world.propose(Command::PutToken(token)).unwrap();
+    let of = PullSubject {
+        upstream: private,
+        repository: "app".parse().unwrap(),
+        tag: None,
+        principal: AccountName::of("ci"),
+    };
+    let pull = |at| {
+        Command::RecordDailyUsage(vec![DailyUse {
+            day: Day::of(at),
+            registry,
+            of: of.clone(),
+            counts: UseCounts::default(),
+        }])
+    };
+    world.propose(pull(world.now)).unwrap();
+    world.sweep_after_days(0);
+
+    let confirmed = world.now;
+    world.now = confirmed.after(1000 * DAY);
+    world.propose(pull(world.now)).unwrap();
+    world.propose(Command::Sweep(confirmed)).unwrap();
+    let rows = |world: &World| [Table::Tokens, Table::Tags, Table::DailyUses].map(|table| world.rows_in(table));
+    assert_eq!(rows(&world), [1, 1, 2]);
+    world.sweep_after_days(0);
+    assert_eq!(rows(&world), [0, 0, 1], "the time was right after all");
 }

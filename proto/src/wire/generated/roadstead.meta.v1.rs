@@ -663,6 +663,9 @@ pub struct SweepProgress {
     /// the last key of that table that was examined
     #[prost(bytes = "vec", optional, tag = "3")]
     pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// the day of the confirmed time with which it began
+    #[prost(uint32, tag = "4")]
+    pub confirmed_day: u32,
 }
 /// A registry delivered this digest completely, and it was verified.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1624,7 +1627,11 @@ pub struct ForgetRetired {
 pub struct DropVoid {}
 /// The next step of the daily removal of obsolete rows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Sweep {}
+pub struct Sweep {
+    /// a time that other machines have confirmed; zero if there is none
+    #[prost(uint64, tag = "1")]
+    pub confirmed: u64,
+}
 /// Replaces the next recorded times that lie in the future.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairTimes {

@@ -503,7 +503,7 @@ fn object_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         Just(Command::IndexObjects),
         Just(Command::DropVoid),
-        Just(Command::Sweep),
+        any::<u64>().prop_map(|at| Command::Sweep(Timestamp(at))),
         any::<[u8; 32]>().prop_map(|hash| Command::SetAdminToken(TokenHash(hash))),
         any::<u64>().prop_map(|at| Command::RepairTimes(Timestamp(at))),
         (any::<u64>(), protected).prop_map(move |(live_bytes, protected)| Command::EvictObjects(EvictObjects {
