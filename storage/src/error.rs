@@ -2,8 +2,8 @@
 //!
 //! Three results are easily confused and must be kept apart: "the object does not exist"
 //! ([`StorageErrorKind::NotFound`], a miss), "the store refused the request" ([`StorageErrorKind::Rejected`]) and "the
-//! store is unavailable" ([`StorageErrorKind::Unavailable`]). Only the first, and damage, may lead to a download: a
-//! storage outage must never cause a burst of requests to an upstream.
+//! store is unavailable" ([`StorageErrorKind::Unavailable`]). Only the first, and damage, say that the object is lost. During
+//! an outage a pull gets its content from the upstream, and the object is used again afterwards.
 
 use std::fmt;
 use std::sync::Arc;
@@ -227,6 +227,12 @@ impl StorageError {
             None => Self::Aborted { key: *key, source: Arc::from(error) },
         }
     }
+}
+
+/// An error and its causes in one line. Causes that an outer error has already printed are left out.
+pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(error.source(), |error| error.source()).map(ToString::to_string);
+    causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }
 
 /// Finds the digest mismatch, wherever the producer wrapped it. A boxed mismatch that went through `?` is boxed twice.

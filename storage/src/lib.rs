@@ -25,7 +25,7 @@
 //! | `memory` | which chunks and checksums stay in memory, and which are evicted | the above |
 //! | `read_budget` | a limit in bytes for the memory of reads: wait for a share, or do without | nothing |
 //! | [`object`] | reads, writes, lists and deletes objects in a directory or bucket | the above |
-//! | [`cloud`] | buckets: credentials, timeouts, retries, checks at start | `config`, [`object`] |
+//! | [`cloud`] | buckets: credentials, timeouts, retries, circuit breaker, checks at start | `config`, [`object`] |
 //! | [`tiered`] | the memory tier over the slow tier, its read-ahead and its memory limits | the above but `object` |
 //! | [`verified`] | refuses to store a body that does not match its digest | `blob` |
 //! | [`metered`] | counts operations, results, bytes and time of each tier | `blob`, `metrics` |

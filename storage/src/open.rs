@@ -11,20 +11,32 @@
 //! The bucket of another region is read through `metered "region"` over `object` only.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use opentelemetry::metrics::Meter;
+use tokio::time::Instant;
+use tracing::{info, warn};
 
 use crate::blob::BlobStore;
 use crate::checksum_keys::ChecksumKeys;
-use crate::cloud::capabilities::{self, Capabilities, UnusableStore};
-use crate::cloud::client::{self, ClientError};
+use crate::cloud::capabilities::{self, Capabilities, CapabilityAnswer, UnusableStore};
+use crate::cloud::client::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
+use crate::error::{StorageErrorKind, with_causes};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};
 use crate::object::{self, ObjectTier, Segments};
 use crate::tiered::{Memory, TieredStore};
 use crate::verified::VerifiedStore;
+
+/// How long a start waits for the checks of a bucket. They continue in the background.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+/// Pause before the checks are repeated.
+const CHECK_PAUSE: Duration = Duration::from_secs(1);
+/// The same if the probes of the capabilities failed, which are some twenty requests.
+const CHECK_PAUSE_AFTER_PROBES: Duration = Duration::from_secs(10);
+const CHECK_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// Why storage did not open.
 #[derive(Debug, thiserror::Error)]
@@ -51,12 +63,24 @@ pub enum CloudError {
     /// The client could not be created.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The bucket is unavailable, refuses requests, or has another layout.
+    /// The bucket does not exist, refuses requests, or has another layout.
     #[error(transparent)]
     Open(#[from] object::BackendError),
     /// The bucket lacks a required operation.
     #[error(transparent)]
     Unusable(#[from] UnusableStore),
+}
+
+impl CloudError {
+    /// Whether a request failed without a refusal.
+    fn is_unavailable(&self) -> bool {
+        let (Self::Open(object::BackendError::Store(error))
+        | Self::Unusable(UnusableStore::Failed { source: error, .. })) = self
+        else {
+            return false;
+        };
+        error.kind() == StorageErrorKind::Unavailable
+    }
 }
 
 /// The opened storage.
@@ -66,12 +90,12 @@ pub struct Opened {
     pub store: Arc<dyn BlobStore>,
     /// The audit log in the same store. It bypasses the stack, so it is not cached in memory.
     pub segments: Segments,
-    /// The detected capabilities of a bucket. `None` for a directory.
+    /// The detected capabilities of a bucket. `None` for a directory, and for a bucket that is unavailable.
     pub capabilities: Option<Capabilities>,
 }
 
 /// Opens the configured storage. A local directory is created, locked and cleared of leftovers of a killed process. For
-/// a bucket, the capabilities are tested.
+/// a bucket, the capabilities are tested. If it is unavailable, all operations fail until it has passed these tests.
 pub fn open<'a>(
     config: &'a Config,
     keys: &'a ChecksumKeys,
@@ -93,13 +117,11 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
         }
         Backend::Cloud(cloud) => {
             let options = object::Options::cloud(upload_bytes, checksum_bytes);
-            let opened = open_bucket(cloud, keys, options).await;
+            let opened = open_bucket(cloud, keys, options, meter).await;
             let (objects, capabilities) =
                 opened.map_err(|source| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(source) })?;
-            tracing::info!(bucket = %cloud, %capabilities, "detected the capabilities of the object store");
-            observe_capabilities(meter, capabilities);
             let segments = objects.segments();
-            Ok(Opened { store: stack(objects, config, meter), segments, capabilities: Some(capabilities) })
+            Ok(Opened { store: stack(objects, config, meter), segments, capabilities })
         }
     }
 }
@@ -121,16 +143,76 @@ fn region_stack(objects: ObjectTier, meter: &Meter) -> Arc<dyn BlobStore> {
     Arc::new(MeteredStore::new(Arc::new(objects), "region", meter))
 }
 
+/// Opens a bucket, also during its outage. Only an answer that shows a wrong setting or an unusable store is an error.
 async fn open_bucket(
     cloud: &Cloud,
     keys: &ChecksumKeys,
     options: object::Options,
-) -> Result<(ObjectTier, Capabilities), CloudError> {
+    meter: &Meter,
+) -> Result<(ObjectTier, Option<Capabilities>), CloudError> {
     let client = client::connect(cloud)?;
-    // Checks the marker first, so that a bucket with another layout is not written to by the probes.
-    let objects = ObjectTier::open_bucket(client.bucket.clone(), keys, options).await?;
-    let capabilities = capabilities::detect(&client, &client::plain_http(cloud)?).await?;
-    Ok((objects, capabilities))
+    let objects = ObjectTier::of_bucket(client.bucket.clone(), keys, options);
+    let (bucket, http) = (cloud.to_string(), client::plain_http(cloud)?);
+    let check = BucketCheck { bucket, client, http, keys: keys.clone(), options, meter: meter.clone() };
+    let cause = match tokio::time::timeout(CHECK_TIMEOUT, check.run(&check.client)).await {
+        Ok(Ok(capabilities)) => return Ok((objects, Some(capabilities))),
+        Ok(Err(error)) if error.is_unavailable() && check.client.breaker.has_failed() => with_causes(&error),
+        Ok(Err(error)) => return Err(error),
+        Err(_) => format!("its test took more than {CHECK_TIMEOUT:?}"),
+    };
+    warn!(
+        bucket = check.bucket,
+        cause,
+        "the bucket is unavailable: starting without it; pulls are served from the upstreams, and nothing is stored until it answers"
+    );
+    check.client.breaker.set_unchecked(Some(cause));
+    tokio::spawn(check.repeat(objects.clone()));
+    Ok((objects, None))
+}
+
+/// The checks that a bucket has to pass before it is used.
+struct BucketCheck {
+    /// Its URL, for the log.
+    bucket: String,
+    client: Client,
+    http: reqwest::Client,
+    keys: ChecksumKeys,
+    options: object::Options,
+    meter: Meter,
+}
+
+impl BucketCheck {
+    async fn run(&self, client: &Client) -> Result<Capabilities, CloudError> {
+        // The layout comes first, so that the probes do not write to a bucket with another one.
+        ObjectTier::of_bucket(client.bucket.clone(), &self.keys, self.options).check_layout().await?;
+        let capabilities = capabilities::detect(client, &self.http).await?;
+        info!(bucket = %self.bucket, %capabilities, "detected the capabilities of the object store");
+        observe_capabilities(&self.meter, capabilities);
+        Ok(capabilities)
+    }
+
+    /// Repeats the checks until they pass, and then lets `objects` use the bucket.
+    async fn repeat(self, objects: ObjectTier) {
+        let (direct, mut logged_at) = (self.client.bypassing_breaker(), Instant::now());
+        let capabilities = loop {
+            let error = match self.run(&direct).await {
+                Ok(capabilities) => break capabilities,
+                Err(error) => error,
+            };
+            let cause = with_causes(&error);
+            if logged_at.elapsed() >= CHECK_LOGGED_EVERY {
+                logged_at = Instant::now();
+                warn!(bucket = self.bucket, cause, "the bucket still cannot be used: nothing is stored");
+            }
+            self.client.breaker.set_unchecked(Some(cause));
+            let is_first_request = matches!(error, CloudError::Open(_));
+            tokio::time::sleep(if is_first_request { CHECK_PAUSE } else { CHECK_PAUSE_AFTER_PROBES }).await;
+        };
+        if capabilities.signed_urls != CapabilityAnswer::Yes {
+            objects.stop_signing();
+        }
+        self.client.breaker.set_unchecked(None);
+    }
 }
 
 /// Builds the stack over an existing object tier.

@@ -8,25 +8,28 @@ use std::time::Duration;
 
 use object_store::aws::{self, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::HttpConnector;
 use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::multipart::MultipartStore;
 use object_store::prefix::PrefixStore;
 use object_store::signer::Signer;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
+use super::breaker::Breaker;
 use super::ca_file::Connector;
+use super::transport::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
 use crate::config::{Azure, Checksum, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::object::Bucket;
 
 /// For TCP and TLS to an object store. The store is near, so a longer connect means that it is unreachable.
 const STORE_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest silence of an object store, before or within its response. This is an idle timeout and never a total one,
-/// because bodies are read at a client's pace. A part of 8 MiB has to be sent within it, which needs 2.3 Mbit/s.
-const STORE_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Most retries of a request that failed in transit or with a 5xx status.
 const STORE_RETRIES_MAX: usize = 3;
-/// No retry begins later than this after the first attempt: the client of a read gives up after 30 s without headers,
-/// and the blob can be fetched from an upstream instead.
-const STORE_RETRY_WINDOW: Duration = Duration::from_secs(8);
+/// No retry begins later than this after the first attempt. So a request that timed out is not repeated: the content can be
+/// fetched from an upstream instead.
+const STORE_RETRY_WINDOW: Duration = READ_TIMEOUT.saturating_sub(Duration::from_secs(1));
+/// The same for the requests of a multipart upload, where one failed part would cost all the others.
+const UPLOAD_RETRY_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// Why no client was created.
 #[derive(Debug, thiserror::Error)]
@@ -39,37 +42,77 @@ pub enum ClientError {
     Transport(#[source] reqwest::Error),
 }
 
-/// A bucket, and the signer for the capability probes.
+/// A bucket, and what the checks of a start need.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) bucket: Bucket,
     /// Signs URLs for the endpoint that requests are sent to.
     pub(crate) signer: Arc<dyn Signer>,
+    pub(crate) breaker: Arc<Breaker>,
+    /// The same objects without the breaker.
+    direct: Arc<dyn ObjectStore>,
+}
+
+impl Client {
+    /// A client whose requests are sent while the breaker refuses others.
+    pub(crate) fn bypassing_breaker(&self) -> Self {
+        Self { bucket: Bucket { objects: Arc::clone(&self.direct), ..self.bucket.clone() }, ..self.clone() }
+    }
+}
+
+/// How one client of a service sends its requests.
+struct Connection<'a> {
+    endpoint: Option<&'a str>,
+    connector: Limited<Arc<dyn HttpConnector>>,
+    retry_window: Duration,
+}
+
+impl Connection<'_> {
+    fn retry(&self) -> RetryConfig {
+        RetryConfig {
+            backoff: BackoffConfig::default(),
+            max_retries: STORE_RETRIES_MAX,
+            retry_timeout: self.retry_window,
+        }
+    }
 }
 
 /// Creates the client of a bucket. Sends no request.
 pub(crate) fn connect(cloud: &Cloud) -> Result<Client, ClientError> {
     // Without a crypto provider the first client panics. An error means that one is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let public = cloud.public_endpoint.as_deref().or(cloud.endpoint.as_deref());
+    connect_through(cloud, Arc::new(Connector(cloud.certificates.clone())))
+}
+
+pub(super) fn connect_through(cloud: &Cloud, http: Arc<dyn HttpConnector>) -> Result<Client, ClientError> {
+    match &cloud.service {
+        Service::S3(settings) => assemble(cloud, &http, |connection| s3(settings, cloud, connection)),
+        Service::Gcs(settings) => assemble(cloud, &http, |connection| gcs(settings, cloud, connection)),
+        Service::Azure(settings) => assemble(cloud, &http, |connection| azure(settings, cloud, connection)),
+    }
+}
+
+fn assemble<S: ObjectStore + MultipartStore + Signer>(
+    cloud: &Cloud,
+    http: &Arc<dyn HttpConnector>,
+    build: impl Fn(Connection<'_>) -> Result<S, ClientError>,
+) -> Result<Client, ClientError> {
+    let store = |endpoint: Option<&str>, breaker: Option<&Arc<Breaker>>, retry_window| {
+        let connector = Limited { inner: Arc::clone(http), breaker: breaker.cloned() };
+        let store = build(Connection { endpoint, connector, retry_window })?;
+        Ok::<_, ClientError>(Arc::new(PrefixStore::new(store, cloud.prefix.as_str())))
+    };
     let endpoint = cloud.endpoint.as_deref();
-    Ok(match &cloud.service {
-        Service::S3(settings) => {
-            let store = Arc::new(prefixed(cloud, s3(settings, cloud, endpoint)?));
-            let signer = Arc::new(prefixed(cloud, s3(settings, cloud, public)?));
-            Client { bucket: Bucket { objects: store.clone(), uploads: Some(store.clone()), signer }, signer: store }
-        }
-        Service::Gcs(settings) => {
-            let store = Arc::new(prefixed(cloud, gcs(settings, cloud, endpoint)?));
-            let signer = Arc::new(prefixed(cloud, gcs(settings, cloud, public)?));
-            Client { bucket: Bucket { objects: store.clone(), uploads: Some(store.clone()), signer }, signer: store }
-        }
-        Service::Azure(settings) => {
-            let store = Arc::new(prefixed(cloud, azure(settings, cloud, endpoint)?));
-            let signer = Arc::new(prefixed(cloud, azure(settings, cloud, public)?));
-            Client { bucket: Bucket { objects: store.clone(), uploads: None, signer }, signer: store }
-        }
-    })
+    // Multipart uploads bypass the breaker, so that one of hours survives an outage of seconds.
+    let direct = store(endpoint, None, UPLOAD_RETRY_WINDOW)?;
+    let breaker = Breaker::new(cloud.to_string(), Arc::clone(&direct) as _);
+    let objects = store(endpoint, Some(&breaker), STORE_RETRY_WINDOW)?;
+    let signer = match cloud.public_endpoint.as_deref() {
+        Some(public) => store(Some(public), Some(&breaker), STORE_RETRY_WINDOW)?,
+        None => Arc::clone(&objects),
+    };
+    let uploads = (!matches!(cloud.service, Service::Azure(_))).then(|| Arc::clone(&direct) as _);
+    Ok(Client { bucket: Bucket { objects, uploads, signer }, signer: Arc::clone(&direct) as _, breaker, direct })
 }
 
 /// An HTTP client with the same trusted certificates as the bucket's client.
@@ -77,7 +120,7 @@ pub(crate) fn plain_http(cloud: &Cloud) -> Result<reqwest::Client, ClientError> 
     let mut builder = reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(STORE_CONNECT_TIMEOUT)
-        .timeout(STORE_IDLE_TIMEOUT);
+        .timeout(BACKGROUND_TIMEOUT);
     if let Some(file) = &cloud.certificates {
         let certificates = reqwest::Certificate::from_pem_bundle(&file.pem()).map_err(ClientError::Transport)?;
         builder = builder.tls_certs_merge(certificates);
@@ -85,11 +128,8 @@ pub(crate) fn plain_http(cloud: &Cloud) -> Result<reqwest::Client, ClientError> 
     builder.build().map_err(ClientError::Transport)
 }
 
-fn prefixed<T: ObjectStore>(cloud: &Cloud, store: T) -> PrefixStore<T> {
-    PrefixStore::new(store, cloud.prefix.as_str())
-}
-
-fn s3(settings: &S3, cloud: &Cloud, endpoint: Option<&str>) -> Result<aws::AmazonS3, ClientError> {
+fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<aws::AmazonS3, ClientError> {
+    let endpoint = connection.endpoint;
     let S3 { bucket, region, path_style, credentials, checksum } = settings;
     let mut builder = match credentials {
         Some(S3Credentials { access_key_id, secret_access_key }) => {
@@ -100,8 +140,8 @@ fn s3(settings: &S3, cloud: &Cloud, endpoint: Option<&str>) -> Result<aws::Amazo
     builder = builder
         .with_bucket_name(bucket)
         .with_client_options(options(cloud))
-        .with_http_connector(Connector(cloud.certificates.clone()))
-        .with_retry(retry())
+        .with_retry(connection.retry())
+        .with_http_connector(connection.connector)
         // Deletes objects one by one: many stores lack the bulk call, and it would save nothing here.
         .with_disable_bulk_delete(true);
     if let Some(region) = region {
@@ -138,7 +178,7 @@ fn with_bucket(endpoint: &str, bucket: &str) -> String {
 fn gcs(
     settings: &Gcs,
     cloud: &Cloud,
-    endpoint: Option<&str>,
+    connection: Connection<'_>,
 ) -> Result<object_store::gcp::GoogleCloudStorage, ClientError> {
     let Gcs { bucket, credentials_file } = settings;
     let mut builder = match credentials_file {
@@ -148,9 +188,9 @@ fn gcs(
     builder = builder
         .with_bucket_name(bucket)
         .with_client_options(options(cloud))
-        .with_http_connector(Connector(cloud.certificates.clone()))
-        .with_retry(retry());
-    if let Some(endpoint) = endpoint {
+        .with_retry(connection.retry())
+        .with_http_connector(connection.connector);
+    if let Some(endpoint) = connection.endpoint {
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
     builder.build().map_err(ClientError::Settings)
@@ -159,7 +199,7 @@ fn gcs(
 fn azure(
     settings: &Azure,
     cloud: &Cloud,
-    endpoint: Option<&str>,
+    connection: Connection<'_>,
 ) -> Result<object_store::azure::MicrosoftAzure, ClientError> {
     let Azure { account, container, account_key } = settings;
     let mut builder = match account_key {
@@ -170,25 +210,21 @@ fn azure(
         .with_account(account)
         .with_container_name(container)
         .with_client_options(options(cloud))
-        .with_http_connector(Connector(cloud.certificates.clone()))
-        .with_retry(retry());
-    if let Some(endpoint) = endpoint {
+        .with_retry(connection.retry())
+        .with_http_connector(connection.connector);
+    if let Some(endpoint) = connection.endpoint {
         builder = builder.with_endpoint(endpoint.trim_end_matches('/').to_owned());
     }
     builder.build().map_err(ClientError::Settings)
 }
 
-/// Timeouts limit silence, never a whole request: a large read at the pace of a slow client may take hours.
+/// The time limits of requests are in `transport`.
 fn options(cloud: &Cloud) -> ClientOptions {
     ClientOptions::new()
         .with_allow_http(cloud.allow_http)
         .with_timeout_disabled()
-        .with_read_timeout(STORE_IDLE_TIMEOUT)
+        .with_read_timeout_disabled()
         .with_connect_timeout(STORE_CONNECT_TIMEOUT)
-}
-
-fn retry() -> RetryConfig {
-    RetryConfig { backoff: BackoffConfig::default(), max_retries: STORE_RETRIES_MAX, retry_timeout: STORE_RETRY_WINDOW }
 }
 
 #[cfg(test)]

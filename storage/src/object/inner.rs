@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use object_store::multipart::MultipartStore;
 use object_store::signer::Signer;
@@ -72,6 +73,7 @@ pub(super) struct Inner {
     pub(super) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for clients.
     pub(super) signer: Option<Arc<dyn Signer>>,
+    pub(super) rejects_signed_urls: AtomicBool,
     pub(super) local: Option<Arc<LocalDirectory>>,
     /// Another region writes to the store.
     pub(super) is_read_only: bool,
@@ -115,6 +117,7 @@ impl Inner {
             store,
             uploads,
             signer,
+            rejects_signed_urls: AtomicBool::new(false),
             local,
             is_read_only: false,
             options,

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -48,7 +49,7 @@ impl ObjectTier {
         let path = path.to_owned();
         let opened = offload(move || LocalDirectory::open(&path, FreeSpaceFloor(options.min_free_bytes))).await;
         let (directory, store) = opened.map_err(|_| StorageError::unavailable(Operation::Probe, TaskAborted))??;
-        Self::open(Arc::new(store), None, None, Some(Arc::new(directory)), keys, options).await
+        Self::open(Arc::new(store), None, Some(Arc::new(directory)), keys, options).await
     }
 
     /// Opens any store whose uploads clean up after themselves when dropped.
@@ -57,7 +58,7 @@ impl ObjectTier {
         keys: &ChecksumKeys,
         options: Options,
     ) -> Result<Self, BackendError> {
-        Self::open(store, None, None, None, keys, options).await
+        Self::open(store, None, None, keys, options).await
     }
 
     /// Opens a store that keeps the parts of abandoned uploads until they are aborted.
@@ -66,27 +67,33 @@ impl ObjectTier {
         keys: &ChecksumKeys,
         options: Options,
     ) -> Result<Self, BackendError> {
-        Self::open(Arc::clone(&store) as _, Some(store), None, None, keys, options).await
+        Self::open(Arc::clone(&store) as _, Some(store), None, keys, options).await
     }
 
-    /// Opens a bucket.
-    pub(crate) async fn open_bucket(
-        bucket: Bucket,
-        keys: &ChecksumKeys,
-        options: Options,
-    ) -> Result<Self, BackendError> {
-        Self::open(bucket.objects, bucket.uploads, Some(bucket.signer), None, keys, options).await
+    /// The tier over a bucket. Sends no request: nothing may be written before [`ObjectTier::check_layout`] has succeeded.
+    pub(crate) fn of_bucket(bucket: Bucket, keys: &ChecksumKeys, options: Options) -> Self {
+        let inner = Inner::new(bucket.objects, bucket.uploads, Some(bucket.signer), None, keys.clone(), options);
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Checks that the store has the layout of this release. Marks an empty store as such.
+    pub(crate) async fn check_layout(&self) -> Result<(), BackendError> {
+        self.inner.check_marker().await
+    }
+
+    /// Signs no more URLs, because the store rejects them.
+    pub(crate) fn stop_signing(&self) {
+        self.inner.rejects_signed_urls.store(true, Ordering::Relaxed);
     }
 
     async fn open(
         store: Arc<dyn ObjectStore>,
         uploads: Option<Arc<dyn MultipartStore>>,
-        signer: Option<Arc<dyn Signer>>,
         local: Option<Arc<LocalDirectory>>,
         keys: &ChecksumKeys,
         options: Options,
     ) -> Result<Self, BackendError> {
-        let inner = Inner::new(store, uploads, signer, local, keys.clone(), options);
+        let inner = Inner::new(store, uploads, None, local, keys.clone(), options);
         inner.check_marker().await?;
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -159,7 +166,8 @@ impl BlobStore for ObjectTier {
     }
 
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
-        let Some(signer) = &self.inner.signer else { return Ok(None) };
+        let signer = self.inner.signer.as_ref().filter(|_| !self.inner.rejects_signed_urls.load(Ordering::Relaxed));
+        let Some(signer) = signer else { return Ok(None) };
         let signed = signer.signed_url(Method::GET, &key::object_path(key), ttl).await;
         signed.map(|url| Some(SignedUrl::new(url))).map_err(|error| without_object(Operation::Presign, error))
     }

@@ -332,9 +332,13 @@ impl Inner {
     /// Removes everything that a writer of `key` may have left. The caller must hold the key's guard, so that no other
     /// writer uses the key.
     async fn remove_leftovers(&self, key: &ObjectKey) {
-        if let Err(error) = self.remove(key).await {
-            let error = &error as &dyn std::error::Error;
-            tracing::warn!(%key, error, "failed to remove an unreferenced object; garbage collection removes it later");
+        match self.remove(key).await {
+            // The outage is reported elsewhere, and every put fails during it.
+            Ok(()) | Err(StorageError::Unavailable { .. }) => {}
+            Err(error) => {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(%key, error, "failed to remove an unreferenced object; garbage collection removes it later");
+            }
         }
         if let Some(local) = &self.local {
             local.clear_staged(*key).await;

@@ -118,8 +118,6 @@ async fn a_failed_start_prints_advice_and_no_secret() {
     if !has_s3() {
         return;
     }
-    let unreachable = refusal(Cloud { endpoint: Some("http://127.0.0.1:9".into()), ..s3_cloud() }).await;
-    assert!(unreachable.contains("the object store cannot be reached: correct the endpoint"), "{unreachable}");
     if std::env::var("ROADSTEAD_TEST_S3_CHECKS").is_ok_and(|checks| checks == "yes") {
         let set = |s3: &mut roadstead_storage::config::S3| {
             s3.credentials.as_mut().unwrap().secret_access_key = Secret::new("hunter2hunter2");

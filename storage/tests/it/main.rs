@@ -7,6 +7,7 @@ mod cloud;
 mod conformance;
 mod crash;
 mod damage;
+mod late_bucket;
 mod leftovers;
 mod metrics;
 mod outage;

@@ -1,0 +1,149 @@
+//! The circuit breaker of a bucket. While the bucket does not answer, requests fail at once, so that pulls go to the upstream
+//! without waiting. Probes in the background find out when it answers again.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use object_store::{ObjectStore, ObjectStoreExt as _};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tracing::{info, warn};
+
+use crate::key;
+
+/// Consecutive failed reads that open the breaker: all attempts of two requests.
+const FAILURES_MAX: u32 = 8;
+/// Interval of probes. A probe does not wait for the previous one, which may hang although the bucket has recovered.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// Most concurrent probes.
+const PROBES_MAX: usize = 32;
+/// Two response bodies that stall within this time open the breaker. A single one may be a dead connection.
+const STALLS_WITHIN: Duration = Duration::from_secs(30);
+/// Pause before the first probe after that. A probe has no body, so it says nothing about stalls.
+const STALL_PAUSE: Duration = Duration::from_secs(10);
+
+/// See the module documentation.
+pub(crate) struct Breaker {
+    /// The URL of the bucket, for the log.
+    bucket: String,
+    /// A client of the bucket that bypasses this breaker.
+    probed: Arc<dyn ObjectStore>,
+    state: Mutex<BreakerState>,
+}
+
+#[derive(Default)]
+struct BreakerState {
+    /// The fault that opened the breaker.
+    opened_by: Option<String>,
+    /// Why the checks of the start have not passed yet. A probe does not end this.
+    unchecked: Option<String>,
+    answered_at: Option<Instant>,
+    stalled_at: Option<Instant>,
+    /// Reads that failed since the last answer.
+    failures: u32,
+    has_failed: bool,
+}
+
+impl std::fmt::Debug for Breaker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Breaker").field("bucket", &self.bucket).finish_non_exhaustive()
+    }
+}
+
+impl Breaker {
+    pub(super) fn new(bucket: String, probed: Arc<dyn ObjectStore>) -> Arc<Self> {
+        Arc::new(Self { bucket, probed, state: Mutex::default() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, BreakerState> {
+        // A poisoned lock stays usable: every critical section only assigns.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why no request may be sent now.
+    pub(super) fn refusal(&self) -> Option<String> {
+        let state = self.state();
+        let cause = state.unchecked.as_ref().or(state.opened_by.as_ref())?;
+        Some(format!("requests to the bucket are paused after an earlier fault: {cause}"))
+    }
+
+    /// Whether any request has failed in transit, by a timeout or with a server error.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state().has_failed
+    }
+
+    /// Refuses all requests for this reason, until it is `None` again.
+    pub(crate) fn set_unchecked(&self, cause: Option<String>) {
+        self.state().unchecked = cause;
+    }
+
+    pub(super) fn answered(&self) {
+        let mut state = self.state();
+        (state.answered_at, state.failures) = (Some(Instant::now()), 0);
+    }
+
+    /// Notes a failed request. Failed writes open nothing, because a full bucket can still be read.
+    pub(super) fn failed(self: &Arc<Self>, is_read: bool, cause: String) {
+        let mut state = self.state();
+        (state.has_failed, state.failures) = (true, state.failures.saturating_add(is_read.into()));
+        if state.failures >= FAILURES_MAX {
+            self.open(state, cause, Duration::ZERO);
+        }
+    }
+
+    /// Notes a request without an answer. That is an outage unless another request was answered meanwhile.
+    pub(super) fn timed_out(self: &Arc<Self>, sent_at: Instant, cause: String) {
+        let mut state = self.state();
+        state.has_failed = true;
+        if state.answered_at.is_none_or(|at| at <= sent_at) {
+            self.open(state, cause, Duration::ZERO);
+        }
+    }
+
+    /// Notes a response whose body has stalled.
+    pub(super) fn stalled(self: &Arc<Self>, cause: String) {
+        let mut state = self.state();
+        state.has_failed = true;
+        if state.stalled_at.replace(Instant::now()).is_some_and(|at| at.elapsed() < STALLS_WITHIN) {
+            self.open(state, cause, STALL_PAUSE);
+        }
+    }
+
+    fn open(self: &Arc<Self>, mut state: MutexGuard<'_, BreakerState>, cause: String, pause: Duration) {
+        if state.opened_by.is_none() {
+            warn!(
+                bucket = self.bucket,
+                cause,
+                "the bucket fails: requests to it are paused until it answers again, and pulls are served from the upstreams"
+            );
+            state.opened_by = Some(cause);
+            tokio::spawn(close_when_answered(Arc::downgrade(self), pause));
+        }
+    }
+}
+
+/// Probes the bucket until it answers, or until the store is dropped.
+async fn close_when_answered(breaker: Weak<Breaker>, pause: Duration) {
+    sleep(pause).await;
+    let (mut probes, mut ticks) = (JoinSet::new(), interval(PROBE_EVERY));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = ticks.tick(), if probes.len() < PROBES_MAX => {
+                let Some(client) = breaker.upgrade().map(|breaker| Arc::clone(&breaker.probed)) else { return };
+                probes.spawn(async move { client.head(&key::MARKER.into()).await });
+            }
+            Some(probed) = probes.join_next() => {
+                // A refusal and "not found" are answers too: the callers report them.
+                if !matches!(probed, Err(_) | Ok(Err(object_store::Error::Generic { .. }))) {
+                    break;
+                }
+            }
+        }
+    }
+    if let Some(breaker) = breaker.upgrade() {
+        breaker.answered();
+        breaker.state().opened_by = None;
+        info!(bucket = breaker.bucket, "the bucket answers again");
+    }
+}

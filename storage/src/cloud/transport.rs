@@ -1,0 +1,129 @@
+//! Time limits of the HTTP requests to a bucket. Every operation of the store passes through here, below its retries.
+//!
+//! The limits apply to silence and never to a whole response, because bodies are read at a client's pace.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+};
+use reqwest::{Method, StatusCode};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+
+use super::breaker::Breaker;
+use crate::error::with_causes;
+
+/// Longest silence before or within an object. A pull waits for it, and can get the content from the upstream instead.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a write may take, without the time for sending its body.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Slowest upload, in bytes per second: 2 Mbit/s.
+const WRITE_SPEED_MIN: u64 = 256 * 1024;
+/// How long listings, deletions and the completion of an upload may take. No pull waits for them.
+pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
+/// A completion gets one more second for this many bytes of its list of parts, some ten parts: a store may copy them.
+const PART_LIST_BYTES_PER_SECOND: u64 = 1024;
+
+/// The longest silence before and within the response to a request.
+fn time_limit(request: &HttpRequest) -> Duration {
+    let (method, length) = (request.method(), request.body().content_length() as u64);
+    let query = request.uri().query().unwrap_or_default();
+    if query.contains("comp=blocklist") || (method == Method::POST && query.contains("uploadId=")) {
+        BACKGROUND_TIMEOUT + Duration::from_secs(length / PART_LIST_BYTES_PER_SECOND)
+    } else if method == Method::PUT || method == Method::POST {
+        WRITE_TIMEOUT + Duration::from_secs(length / WRITE_SPEED_MIN)
+    } else if method.is_safe() && query.is_empty() {
+        READ_TIMEOUT
+    } else {
+        BACKGROUND_TIMEOUT
+    }
+}
+
+/// Adds time limits, and a breaker if there is one, to a connector and to the clients that it creates.
+#[derive(Debug, Clone)]
+pub(super) struct Limited<T> {
+    pub(super) inner: T,
+    pub(super) breaker: Option<Arc<Breaker>>,
+}
+
+impl HttpConnector for Limited<Arc<dyn HttpConnector>> {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Limited { inner: self.inner.connect(options)?, breaker: self.breaker.clone() }))
+    }
+}
+
+#[async_trait]
+impl HttpService for Limited<HttpClient> {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if let Some(refusal) = self.breaker.as_ref().and_then(|breaker| breaker.refusal()) {
+            // The client does not retry errors of this kind.
+            return Err(HttpError::new_boxed(HttpErrorKind::Unknown, refusal.into()));
+        }
+        let (limit, is_read, sent_at) = (time_limit(&request), request.method().is_safe(), Instant::now());
+        let response = timeout(limit, self.inner.execute(request)).await.unwrap_or_else(|_| Err(silence(limit)));
+        if let Some(breaker) = &self.breaker {
+            match &response {
+                Ok(response) if is_outage(response.status()) => {
+                    breaker.failed(is_read, format!("it responded with {}", response.status()));
+                }
+                Ok(_) => breaker.answered(),
+                Err(error) if error.kind() == HttpErrorKind::Timeout => breaker.timed_out(sent_at, with_causes(error)),
+                Err(error) => breaker.failed(is_read, with_causes(error)),
+            }
+        }
+        let breaker = self.breaker.clone();
+        Ok(response?.map(|body| HttpResponseBody::new(LimitedBody { body, limit, silence: None, breaker })))
+    }
+}
+
+/// A store answers 501 to an operation that it lacks.
+fn is_outage(status: StatusCode) -> bool {
+    status == StatusCode::TOO_MANY_REQUESTS || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
+}
+
+fn silence(limit: Duration) -> HttpError {
+    HttpError::new_boxed(HttpErrorKind::Timeout, format!("the object store sent nothing for {limit:?}").into())
+}
+
+/// A body that fails if its reader waits longer than `limit` for the next piece.
+struct LimitedBody {
+    body: HttpResponseBody,
+    limit: Duration,
+    /// Runs while the reader waits.
+    silence: Option<Pin<Box<Sleep>>>,
+    breaker: Option<Arc<Breaker>>,
+}
+
+impl Body for LimitedBody {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
+            self.silence = None;
+            return Poll::Ready(frame);
+        }
+        let limit = self.limit;
+        ready!(self.silence.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+        let error = silence(limit);
+        if let Some(breaker) = self.breaker.take() {
+            breaker.stalled(error.to_string());
+        }
+        Poll::Ready(Some(Err(error)))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+#[path = "transport_tests.rs"]
+mod tests;
