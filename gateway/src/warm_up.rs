@@ -294,7 +294,7 @@ impl WarmUp {
             if !is_stored && !is_replacement && !self.objects.until_room(size, ROOM_WAIT).await {
                 break;
             }
-            let source = self.blobs.find(permit, digest, None).await?;
+            let source = self.blobs.find(permit, digest, &[]).await?;
             let (upstream, repository) = (source.upstream, permit.repository().clone());
             if source.until_stored(&received).await {
                 // A prefetch may have stored it. From now on it is not deleted before others.

@@ -103,18 +103,19 @@ impl Blobs {
         self.fills.drain();
     }
 
-    /// Finds a source for the bytes of a digest, other than an object that could not be read.
+    /// Finds a source for the bytes of a digest, other than the objects that could not be read. The first one is replaced. After
+    /// a second one the store itself fails, and the source is a download.
     pub async fn find(
         &self,
         permit: &Permit,
         digest: &Digest,
-        unreadable: Option<ObjectKey>,
+        unreadable: &[ObjectKey],
     ) -> Result<BlobSource, FetchError> {
         let (metadata, repository) = (&self.metadata, permit.repository());
         let in_memory = |view: &Arc<UpstreamView>| {
             BlobSource::stored(&self.objects, view, &metadata.cached(view, repository, digest).filter(is_blob)?)
         };
-        if unreadable.is_none()
+        if unreadable.is_empty()
             && let Some(source) = permit.registry().upstreams.iter().find_map(in_memory)
         {
             return Ok(source);
@@ -124,8 +125,8 @@ impl Blobs {
             warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
             DigestLookup::default()
         });
-        looked_up.unreadable = unreadable.map(|object| object.token).or(looked_up.unreadable);
-        let looked_up = &looked_up;
+        looked_up.unreadable = unreadable.last().map(|object| object.token).or(looked_up.unreadable);
+        let (looked_up, needs_download) = (&looked_up, unreadable.len() > 1);
         if looked_up.unreadable.is_none()
             && let Some((view, content)) = self.stored(permit, digest, looked_up)
             && let Some(source) = BlobSource::stored(&self.objects, view, content)
@@ -138,7 +139,7 @@ impl Blobs {
             if !has_copy && let Some(Ok(miss)) = metadata.failures.get(view, &target.request_key()) {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
-            let answer = self.open_from(&target, has_copy, looked_up).await;
+            let answer = self.open_from(&target, has_copy, needs_download, looked_up).await;
             if let Ok(UpstreamAnswer::NotHere(miss)) = &answer {
                 debug!(upstream = %view.upstream.id, %digest, reason = miss.reason(), "an upstream does not have a blob");
                 metadata.failures.insert(view, target.request_key(), Ok(*miss));
@@ -202,6 +203,7 @@ impl Blobs {
         &self,
         target: &BlobTarget,
         has_copy: bool,
+        needs_download: bool,
         looked_up: &DigestLookup,
     ) -> Result<UpstreamAnswer<BlobSource>, FetchError> {
         let view = &target.view;
@@ -218,7 +220,8 @@ impl Blobs {
             }
         }
         for _ in 0..JOIN_ATTEMPTS {
-            let others = OtherDownloads::replacing(looked_up.unreadable);
+            let mut others = OtherDownloads::replacing(looked_up.unreadable);
+            others.is_separate = needs_download;
             let joined = self.fills.join_or_start(target, FillPriority::client(), others, has_copy)?;
             if let UpstreamAnswer::NotHere(not_here) = self.access.admit(target, looked_up, &joined.fill).await? {
                 return Ok(UpstreamAnswer::NotHere(not_here));
@@ -233,6 +236,9 @@ impl Blobs {
                     if !fill.target().is_of(view.upstream.id, &target.repository) =>
                 {
                     self.fills.remove(&fill);
+                }
+                Ok(UpstreamAnswer::Here(source)) if needs_download && source.object().is_some() => {
+                    self.fills.remove(&fill)
                 }
                 // A prefetch began before this request, and a loop depends on the headers of another client.
                 Err(error) if !is_first && (fill.priority().began_as_prefetch() || error.is_loop()) => {

@@ -31,6 +31,9 @@ use crate::stored_objects::{ClientRead, Patience};
 /// Ranges that are at most this far apart are read together. The store loads whole chunks, and would load the same one for each.
 const GAP_MAX: u64 = CHUNK_BYTES;
 
+/// A body fails after this many unreadable objects: the stored one, its replacement, and that of a later download.
+const UNREADABLE_MAX: usize = 3;
+
 pub(super) struct ClientBody {
     blobs: Arc<Blobs>,
     permit: OngoingPermit,
@@ -40,8 +43,8 @@ pub(super) struct ClientBody {
     source: Arc<ReleasableSource>,
     /// The upstream whose cache has the source.
     upstream: UpstreamId,
-    /// Whether an object could not be read to its end. Its replacement is the last attempt.
-    has_failed: bool,
+    /// The objects that could not be read to their end.
+    unreadable: Vec<ObjectKey>,
 }
 
 impl ClientBody {
@@ -54,7 +57,7 @@ impl ClientBody {
     ) -> Result<(BlobSource, BlobBytes), FetchError> {
         let (digest, upstream, ranges) = (source.digest(), source.upstream, VecDeque::from(ranges));
         let (blobs, permit, releasable) = (Arc::clone(blobs), permit.clone(), Arc::new(ReleasableSource::new()));
-        let mut body = Self { blobs, permit, digest, ranges, source: releasable, upstream, has_failed: false };
+        let mut body = Self { blobs, permit, digest, ranges, source: releasable, upstream, unreadable: Vec::new() };
         let source = body.continue_from(Some(source), None).await?;
         body.blobs.objects().add_client(Arc::downgrade(&body.source) as _);
         Ok((source, unfold(body, |mut body| async move { body.next().await.map(|item| (item, body)) }).boxed()))
@@ -92,9 +95,11 @@ impl ClientBody {
     /// Opens a source for the rest: the same one for the next range, or another one after a failure or a release.
     async fn reopen(&mut self, failure: Option<BodyFailure>) -> Result<(), BodyFailure> {
         let (mut source, mut unreadable) = (self.source.take(), None);
-        if let Some(failure) = &failure {
-            let object = source.take().and_then(|source| source.object()).filter(|_| !self.has_failed);
-            let Some(object) = object else { return Err(failure.clone()) };
+        // A download that found the blob stored has no bytes for a client that already has its headers.
+        if let Some(failure) = &failure
+            && source.take_if(|source| source.is_stored_meanwhile()).is_none()
+        {
+            let Some(object) = source.take().and_then(|source| source.object()) else { return Err(failure.clone()) };
             warn!(%object, error = %failure, "a stored object cannot be read to its end: another source has the rest");
             unreadable = Some(object);
         }
@@ -109,11 +114,15 @@ impl ClientBody {
         mut unreadable: Option<ObjectKey>,
     ) -> Result<BlobSource, FetchError> {
         loop {
-            self.has_failed |= unreadable.is_some();
+            self.unreadable.extend(unreadable);
+            if self.unreadable.len() >= UNREADABLE_MAX {
+                return Err(FetchError::Abandoned);
+            }
             let found = match source.take() {
                 Some(source) => source,
                 None => {
                     let permit = self.permit.current().ok_or(FetchError::Abandoned)?;
+                    let unreadable = if unreadable.is_some() { &self.unreadable[..] } else { &[] };
                     // Boxed, because the search is large and nearly no body needs it.
                     Box::pin(self.blobs.find(permit, &self.digest, unreadable)).await?
                 }
@@ -124,7 +133,6 @@ impl ClientBody {
                     self.source.set(opened);
                     return Ok(found);
                 }
-                Err(_) if self.has_failed => return Err(FetchError::Abandoned),
                 Err(object) => unreadable = Some(object),
             }
         }

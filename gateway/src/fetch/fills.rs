@@ -226,7 +226,7 @@ impl Fills {
                 return Err(upstream_fault(view, fault));
             }
             // The running fill has dropped its beginning, or this repository may not read it.
-            others.is_separate = current.is_some();
+            others.is_separate |= current.is_some();
             let fill = Arc::new(Fill::new(
                 target.clone(),
                 self.metadata.generation(),
@@ -278,7 +278,7 @@ impl Fills {
                     self.follower.follow(fill, &peer, &mut others, &mut intake).await
                 }
                 Ok(Role::ReadStored(content)) => {
-                    return read_stored(&*self.store, &self.access, fill, *content, &mut intake).await;
+                    read_stored(&*self.store, &self.access, fill, *content, &mut others, &mut intake).await
                 }
                 Err(end) => return fill.enter(end),
             };

@@ -164,8 +164,8 @@ impl Follower {
                     return Ok(());
                 }
                 FollowEvent::Stored(content) => {
-                    read_stored(&*self.store, &self.access, fill, *content, intake).await;
-                    return Ok(());
+                    let read = read_stored(&*self.store, &self.access, fill, *content, others, intake).await;
+                    return if read.is_break() { Ok(()) } else { Err(FollowError::HandedOver) };
                 }
                 // The answer was given to another repository, so this one asks the upstream itself.
                 FollowEvent::NotHere(..) | FollowEvent::Gone => return Err(FollowError::HandedOver),

@@ -138,6 +138,11 @@ impl BlobSource {
         }
     }
 
+    /// Whether this is a download that ended without bytes, because another gateway has stored the blob.
+    pub(super) fn is_stored_meanwhile(&self) -> bool {
+        matches!(&self.origin, ByteOrigin::Fill(fill, ..) if fill.is_already_stored())
+    }
+
     /// The stored object, if the bytes come from one.
     pub(super) fn object(&self) -> Option<ObjectKey> {
         match &self.origin {

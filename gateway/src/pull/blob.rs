@@ -66,7 +66,7 @@ impl BlobResponder<'_> {
             };
             return Ok(PullResponse::new(accept_ranges(response), status, None));
         }
-        let source = self.blobs.find(permit, digest, None).await.map_err(failed)?;
+        let source = self.blobs.find(permit, digest, &[]).await.map_err(failed)?;
         let selection = selection(headers, &content_headers, &source)?;
         // An object store serves one range per request.
         if !matches!(selection, Selection::Parts(_))

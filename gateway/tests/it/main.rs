@@ -5,6 +5,7 @@ mod addressing;
 mod answer;
 mod answer_table;
 mod audit;
+mod broken_reads;
 mod budget;
 mod ci;
 mod clocks;

@@ -29,7 +29,7 @@ impl PeerDownload {
 #[derive(Default)]
 pub(in crate::fetch) struct OtherDownloads {
     /// Another download of the source holds the lease, and this one cannot use it: its unbacked spool has dropped the
-    /// beginning, or this repository may not read it. This one is served to its own clients only.
+    /// beginning, or this repository may not read it. Or the store fails to read its objects. This one is served to its own clients only.
     pub(in crate::fetch) is_separate: bool,
     /// Another gateway chose this one to lead while no leases are granted.
     pub(super) is_chosen: bool,
@@ -52,6 +52,11 @@ impl OtherDownloads {
     /// For a download that another gateway starts here while no leases are granted.
     pub(in crate::fetch) fn chosen() -> Self {
         Self { is_chosen: true, ..Self::default() }
+    }
+
+    /// Notes that a stored object could not be read. The first one is replaced. After a second one the store is bypassed.
+    pub(in crate::fetch) fn cannot_read(&mut self, object: FencingToken) {
+        self.is_separate |= self.unreadable.replace(object).is_some();
     }
 
     /// Notes that a gateway could not be followed to the end.

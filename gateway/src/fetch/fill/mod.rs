@@ -44,7 +44,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::{BlobLocation, ContentAccess};
+use roadstead_proto::domain::entry::ContentAccess;
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
@@ -58,21 +58,12 @@ use self::admitted_readers::AdmittedReaders;
 use self::error::FillError;
 use self::priority::FillPriority;
 use self::progress::FillProgress;
-pub(super) use self::progress::FillState;
+pub(super) use self::progress::{FillState, ReadLimit, StorageResult};
 use self::spool::{Spool, SpoolReader};
 use super::target::BlobTarget;
 use crate::cache_status::CacheStatus;
 use crate::concurrency::Requesters;
 use crate::metadata_cache::CacheGeneration;
-
-/// Whether the bytes were stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StorageResult {
-    Undecided,
-    /// Stored, and recorded or queued to be recorded.
-    Stored(BlobLocation),
-    NotStored,
-}
 
 /// Counts another gateway as a follower until dropped.
 pub(super) struct FollowerGuard(Arc<Fill>);
@@ -116,18 +107,6 @@ pub(super) struct Fill {
     followers: watch::Sender<usize>,
     /// Further readers. Access to a running fill requires the same proof as access to stored bytes.
     readers: Mutex<AdmittedReaders>,
-}
-
-/// How far a reader may read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReadLimit {
-    /// Up to the released bytes: for clients. Holds the size that the client was promised, if any.
-    Released(Option<u64>),
-    /// All received bytes: for other gateways.
-    Received,
-    /// Whole parts as they are complete: for storage, which commits only after verification. An upload keeps memory for each part,
-    /// and must not keep it while the upstream is slow.
-    Parts,
 }
 
 /// Size of the parts in which cloud stores are written.
@@ -273,8 +252,7 @@ impl Fill {
         });
         tokio::select! {
             result = self.storage_result() => {
-                let is_stored = matches!(self.progress.borrow().state, FillState::AlreadyStored(_));
-                is_stored || matches!(result, StorageResult::Stored(_))
+                self.is_already_stored() || matches!(result, StorageResult::Stored(_))
             }
             () = report => false,
         }
@@ -397,6 +375,11 @@ impl Fill {
             progress.received = received;
             progress.released = released;
         });
+    }
+
+    /// Whether the fill has ended without bytes, because the blob is stored.
+    pub(super) fn is_already_stored(&self) -> bool {
+        matches!(self.progress.borrow().state, FillState::AlreadyStored(_))
     }
 
     /// Whether the fill has failed or the upstream does not have the blob.

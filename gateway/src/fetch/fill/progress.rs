@@ -1,5 +1,6 @@
 //! The states of a download, and how many bytes clients may read before the digest is verified.
 
+use roadstead_proto::domain::entry::BlobLocation;
 use roadstead_proto::domain::limits;
 
 use super::error::FillError;
@@ -23,6 +24,27 @@ pub(in crate::fetch) enum FillState {
         size: u64,
     },
     Failed(FillError),
+}
+
+/// Whether the bytes were stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::fetch) enum StorageResult {
+    Undecided,
+    /// Stored, and recorded or queued to be recorded.
+    Stored(BlobLocation),
+    NotStored,
+}
+
+/// How far a reader may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::fetch) enum ReadLimit {
+    /// Up to the released bytes: for clients. Holds the size that the client was promised, if any.
+    Released(Option<u64>),
+    /// All received bytes: for other gateways.
+    Received,
+    /// Whole parts as they are complete: for storage, which commits only after verification. An upload keeps memory for each part,
+    /// and must not keep it while the upstream is slow.
+    Parts,
 }
 
 #[derive(Debug, Clone)]
