@@ -20,6 +20,9 @@ const HEADER_DEADLINE: Duration = Duration::from_secs(10);
 /// How long an unbacked spool waits for a stalled reader before the download continues without that reader.
 const SPOOL_STANDSTILL: Duration = Duration::from_secs(30);
 
+/// Longer than a working upstream takes to answer or to send the next bytes, and shorter than a connection takes to time out.
+const TAKEOVER_AFTER: Duration = Duration::from_secs(3);
+
 /// Longer than any download takes, so that a running one is not taken for the remains of a process that died.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -80,6 +83,8 @@ pub struct Timeouts {
     pub headers: Duration,
     /// How long an unbacked spool waits for a stalled reader.
     pub standstill: Duration,
+    /// How long gateways wait for a lease holder that gets nothing from the upstream, before they ask it themselves.
+    pub takeover: Duration,
     /// First pause before a broken body is resumed; doubles after each attempt without progress.
     pub resume_pause: Duration,
     /// Longest such pause, unless the upstream requests a longer one.
@@ -93,6 +98,7 @@ impl Default for Timeouts {
             stale: limits::UPSTREAM_STALE_DEADLINE,
             headers: HEADER_DEADLINE,
             standstill: SPOOL_STANDSTILL,
+            takeover: TAKEOVER_AFTER,
             resume_pause: limits::FILL_RESUME_BACKOFF,
             resume_pause_max: limits::FILL_RESUME_BACKOFF_MAX,
         }

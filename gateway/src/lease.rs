@@ -321,6 +321,17 @@ impl HeldLease {
         drop(self.session.ended.subscribe().wait_for(|ended| *ended >= self.id).await);
     }
 
+    /// Releases the lease in the background. The future completes when other gateways can acquire it, or after a timeout.
+    pub fn release(self) -> impl Future<Output = ()> {
+        let (leases, key, token) = (Arc::clone(&self.session.leases), self.key.clone(), self.token);
+        drop(self);
+        async move {
+            if let Some(key) = key {
+                drop(leases.await_release(&key, token, SESSION_TTL).await);
+            }
+        }
+    }
+
     /// Records a result and releases the lease. `build` gets the lease's key and token.
     pub async fn complete(
         mut self,

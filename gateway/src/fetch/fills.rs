@@ -267,7 +267,7 @@ impl Fills {
                         permit = Some(self.limits.lead(fill.requesters(), source).await);
                     }
                     fill.set_can_be_followed(Some(!matches!(coordination, Coordination::Uncoordinated)));
-                    self.leader.lead(fill, coordination, others.unreadable, &mut intake).await
+                    self.leader.lead(fill, coordination, &mut others, &mut intake).await
                 }
                 Ok(Role::Follow(peer)) => {
                     // A follower must not block downloads that this gateway leads: the gateway it follows may be

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::access::ContentAccessChecker;
-use super::coordinator::{Coordinator, OtherDownloads, PeerDownload};
+use super::coordinator::{Coordinator, HAND_OVER_PAUSE, OtherDownloads, PeerDownload};
 use super::error::FetchError;
 use super::fill::error::FillError;
 use super::fill::intake::Intake;
@@ -79,7 +79,10 @@ impl Follower {
             }
         };
         self.metrics.followed(outcome);
-        others.lost(peer);
+        others.lost(peer, intake.taken());
+        if others.has_stalled {
+            tokio::time::sleep(HAND_OVER_PAUSE).await;
+        }
         ControlFlow::Continue(())
     }
 
@@ -169,6 +172,9 @@ impl Follower {
                 }
                 // The answer was given to another repository, so this one asks the upstream itself.
                 FollowEvent::NotHere(..) | FollowEvent::Gone => return Err(FollowError::HandedOver),
+                FollowEvent::Failed(fault) if fault.may_be_local() && others.may_change_leader(intake.taken()) => {
+                    return Err(FollowError::HandedOver);
+                }
                 FollowEvent::Failed(fault) => {
                     let upstream = target.view.upstream.settings.name.clone();
                     fill.fail(FillError::Upstream { upstream, fault });

@@ -18,13 +18,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::access::ContentAccessChecker;
-use super::coordinator::{Coordination, Coordinator, HAND_OVER_PAUSE};
+use super::coordinator::{Coordination, Coordinator, OtherDownloads};
 use super::fill::error::FillError;
 use super::fill::intake::{Intake, VerifiedContent};
 use super::fill::retry_budget::RetryBudget;
 use super::fill::spool::SpoolError;
 use super::fill::upstream_body::UpstreamDownload;
 use super::fill::{Fill, FillState, ReadLimit, StorageResult};
+use super::hand_over::{Interruption, stalled};
 use super::record::Recorder;
 use super::record::content::DeliveredContent;
 use super::region::Regions;
@@ -50,25 +51,17 @@ pub(super) struct Leader {
     pub(super) draining: CancellationToken,
 }
 
-/// Why a download stopped before its end.
-enum Interruption {
-    Failed(FillError),
-    HandedOver,
-    /// Another gateway may hold the lease.
-    LeaseLost,
-}
-
 impl Leader {
-    /// Downloads the missing bytes, stores the blob and records it. `unreadable` is the object that it
-    /// replaces. Continues if another role has to be found for the missing bytes.
+    /// Downloads the missing bytes, stores the blob and records it. Continues if another role
+    /// has to be found for the missing bytes.
     pub(super) async fn lead(
         &self,
         fill: &Fill,
         coordination: Coordination,
-        unreadable: Option<FencingToken>,
+        others: &mut OtherDownloads,
         intake: &mut Intake<'_>,
     ) -> ControlFlow<()> {
-        let metrics = self.client.metrics();
+        let (metrics, unreadable) = (self.client.metrics(), others.unreadable);
         let group = fill.target().requester.group;
         let mut reservation = self.objects.reserve(group, fill.target().size, unreadable.is_some());
         if reservation.is_none() && fill.priority().is_prefetch() {
@@ -83,41 +76,28 @@ impl Leader {
         // All bytes may have come from another gateway, which did not store them.
         if !intake.is_verified() {
             let mut budget = RetryBudget::new(&self.timeouts);
-            let body = match self.open(fill, object.as_ref(), &mut reservation, intake, &mut budget).await {
-                Ok(UpstreamAnswer::Here(body)) => body,
-                Ok(UpstreamAnswer::NotHere(not_here)) => {
-                    fill.enter(FillState::NotHere(not_here));
-                    return ControlFlow::Break(());
-                }
-                Err(failure) => {
-                    running.ended(failure.reason());
-                    fill.fail(failure);
-                    return ControlFlow::Break(());
-                }
+            let download = async {
+                let opened = tokio::select! {
+                    opened = self.open(fill, object.as_ref(), &mut reservation, intake, &mut budget) => opened,
+                    () = self.stalled(fill, others) => return Err(Interruption::Stalled),
+                };
+                let body = match opened.map_err(Interruption::Failed)? {
+                    UpstreamAnswer::Here(body) => body,
+                    UpstreamAnswer::NotHere(not_here) => return Err(Interruption::NotHere(not_here)),
+                };
+                object = object.filter(|_| reservation.is_some());
+                // A body that is written to the store's staged file needs no upload.
+                let upload = (object.filter(|_| !intake.is_staged()), reservation.as_mut());
+                self.download_and_upload(fill, (&coordination, others), body, intake, &mut budget, upload).await
             };
-            object = object.filter(|_| reservation.is_some());
-            // A body that is written to the store's staged file needs no upload.
-            let upload = (object.filter(|_| !intake.is_staged()), reservation.as_mut());
-            let downloaded;
-            (downloaded, is_uploaded) =
-                self.download_and_upload(fill, (&coordination, unreadable), body, intake, &mut budget, upload).await;
-            match downloaded {
-                Ok(()) => {}
-                Err(Interruption::Failed(failure)) => {
-                    running.ended(failure.reason());
-                    fill.fail(failure);
-                    return ControlFlow::Break(());
-                }
-                Err(Interruption::HandedOver) => {
-                    running.ended("handed_over");
+            match download.await {
+                Ok(uploaded) => is_uploaded = uploaded,
+                Err(interruption) => {
+                    if let Some(outcome) = interruption.outcome() {
+                        running.ended(outcome);
+                    }
                     drop(unrecorded);
-                    return hand_over(fill, coordination).await;
-                }
-                Err(Interruption::LeaseLost) => {
-                    running.ended("lease_lost");
-                    let (digest, offset) = (fill.digest(), intake.taken());
-                    info!(%digest, offset, "the lease of a download was lost: looking for the gateway that holds it");
-                    return ControlFlow::Continue(());
+                    return interruption.apply(fill, coordination, others, intake.taken()).await;
                 }
             }
         }
@@ -203,16 +183,16 @@ impl Leader {
         Some(BlobBody { offset, size: Some(copy.location.size), body: body.boxed(), is_from_upstream: false })
     }
 
-    /// Downloads and uploads at the same time: the upload reads the spool. Returns whether the upload succeeded, too.
+    /// Downloads and uploads at the same time: the upload reads the spool. Returns whether the upload succeeded.
     async fn download_and_upload(
         &self,
         fill: &Fill,
-        (coordination, unreadable): (&Coordination, Option<FencingToken>),
+        (coordination, others): (&Coordination, &OtherDownloads),
         body: BlobBody,
         intake: &mut Intake<'_>,
         budget: &mut RetryBudget,
         (upload, reservation): (Option<ObjectKey>, Option<&mut StoreReservation>),
-    ) -> (Result<(), Interruption>, bool) {
+    ) -> Result<bool, Interruption> {
         let interrupted = CancellationToken::new();
         let growing = reservation.filter(|_| intake.size().or(fill.target().size).is_none());
         let downloading = async {
@@ -222,6 +202,10 @@ impl Leader {
                 () = self.is_to_hand_over(fill) => {
                     interrupted.cancel();
                     return Err(Interruption::HandedOver);
+                }
+                () = self.stalled(fill, others) => {
+                    interrupted.cancel();
+                    return Err(Interruption::Stalled);
                 }
                 () = coordination.lost() => {
                     interrupted.cancel();
@@ -247,13 +231,17 @@ impl Leader {
         let downloading = async {
             tokio::select! {
                 downloaded = downloading => downloaded,
-                never = self.coordinator.acquire_later(fill, coordination, unreadable) => match never {},
+                never = self.coordinator.acquire_later(fill, coordination, others.unreadable) => match never {},
                 never = reserve_received(fill, growing, &interrupted) => match never {},
             }
         };
         let uploading = interrupted.run_until_cancelled(self.upload(fill, upload));
         let (downloaded, is_uploaded) = tokio::join!(downloading, uploading);
-        (downloaded, is_uploaded.unwrap_or(false))
+        downloaded.map(|()| is_uploaded.unwrap_or(false))
+    }
+
+    async fn stalled(&self, fill: &Fill, others: &OtherDownloads) {
+        stalled(fill, &self.client, self.timeouts.takeover, others).await;
     }
 
     /// Completes when the process is draining and another gateway could continue the download.
@@ -356,19 +344,4 @@ async fn reserve_received(
         fill.spool().unback();
     }
     std::future::pending().await
-}
-
-/// Lets another gateway continue the download. This gateway follows it if it still has readers.
-async fn hand_over(fill: &Fill, coordination: Coordination) -> ControlFlow<()> {
-    info!(digest = %fill.digest(), "handing a download over to another gateway");
-    // Releases the lease before the followers are notified.
-    drop(coordination);
-    fill.set_can_be_followed(None);
-    if fill.spool().is_read() {
-        tokio::time::sleep(HAND_OVER_PAUSE).await;
-        ControlFlow::Continue(())
-    } else {
-        fill.enter(FillState::Failed(FillError::Abandoned));
-        ControlFlow::Break(())
-    }
 }

@@ -1,7 +1,7 @@
 //! Manifests: small, opaque documents. They are fetched whole and cached in memory under a separate budget.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt as _;
@@ -17,10 +17,12 @@ use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_storage::blob::BlobStore;
 use sha1::Digest as _;
-use tracing::warn;
+use tokio::time::Instant;
+use tracing::{info, warn};
 
 use super::FetchContext;
 use super::error::{FetchError, upstream_fault};
+pub use super::first_serve::FirstServe;
 use super::record::content::DeliveredContent;
 use super::record::{Recorder, UnstoredManifest};
 use super::region::Regions;
@@ -49,23 +51,6 @@ pub struct Manifest {
     pub first_serve: FirstServe,
 }
 
-/// Tracks whether content has been served since it was fetched. Clones share the state. HEAD requests do not count,
-/// because clients often send one first.
-#[derive(Debug, Clone)]
-pub struct FirstServe(Arc<AtomicBool>);
-
-impl FirstServe {
-    fn new(is_new: bool) -> Self {
-        Self(Arc::new(AtomicBool::new(is_new)))
-    }
-
-    /// Marks the content as served. Returns whether this was the first time.
-    pub fn take(&self) -> bool {
-        // The value is nearly always false, and the load then avoids the write.
-        self.0.load(Ordering::Relaxed) && self.0.swap(false, Ordering::Relaxed)
-    }
-}
-
 /// A manifest in memory. Holds only what depends on the digest, and nothing that depends on an upstream.
 #[derive(Debug, Clone)]
 struct CachedManifest {
@@ -84,6 +69,8 @@ pub struct Manifests {
     snapshots: Arc<Snapshots>,
     recorder: Arc<Recorder>,
     clock: Arc<dyn Clock>,
+    /// How long a request waits for those of other gateways.
+    takeover: Duration,
     /// Source of random numbers, for provisional fencing tokens.
     random: fn() -> u64,
     /// Callers check content access before they read it.
@@ -107,8 +94,8 @@ impl Manifests {
         };
         let FetchContext { client, store, regions, metadata, session, snapshots, recorder, clock, random, .. } =
             context.clone();
-        let memory = Cache::weighed(memory, weigh);
-        Self { client, store, regions, metadata, session, snapshots, recorder, clock, random, memory }
+        let (memory, takeover) = (Cache::weighed(memory, weigh), context.timeouts.takeover);
+        Self { client, store, regions, metadata, session, snapshots, recorder, clock, takeover, random, memory }
     }
 
     /// A manifest that was cached from an upstream: from memory, the store or another region. `None` if there is none, or it
@@ -247,7 +234,8 @@ impl Manifests {
         Some(manifest)
     }
 
-    /// Waits until no other gateway asks an upstream for a reference. Fails at once if its circuit breaker is open.
+    /// Waits until no other gateway asks an upstream for a reference, but only for a limited time: that gateway may have lost the
+    /// upstream or the store. Fails at once if its circuit breaker is open.
     pub(crate) async fn request<'a>(
         &'a self,
         permit: &Permit,
@@ -260,6 +248,7 @@ impl Manifests {
         }
         let entry = entry_of(view, permit.repository(), reference);
         let (key, mut lease, mut stored, mut unreadable) = (LeaseKey::Manifest(entry.clone()), None, None, None);
+        let until = Instant::now() + self.takeover;
         while lease.is_none() && stored.is_none() && !self.session.is_unavailable() {
             match self.session.acquire(key.clone(), entry.clone(), view.upstream.epoch, unreadable).await {
                 Ok(LeaseResponse::Held(held)) => lease = Some(held),
@@ -279,7 +268,11 @@ impl Manifests {
                     return Err(FetchError::Elsewhere);
                 }
                 Ok(LeaseResponse::HeldElsewhere(holder)) => {
-                    self.session.ended(&key, &holder, deadline.remaining()).await;
+                    let wait = until.saturating_duration_since(Instant::now()).min(deadline.remaining());
+                    if !self.session.ended(&key, &holder, wait).await && Instant::now() >= until {
+                        info!(repository = %entry.repository, holder = holder.address, "another gateway takes too long for a manifest: asking the upstream too");
+                        break;
+                    }
                 }
                 Err(error) => {
                     warn!(%error, "no lease: asking the upstream, and recording later");
@@ -298,7 +291,7 @@ pub(crate) struct ManifestRequest<'a> {
     view: &'a Arc<UpstreamView>,
     entry: EntryRef,
     deadline: &'a Deadline,
-    /// `None` if the metadata is unavailable. The answer is then recorded later.
+    /// `None` if the metadata is unavailable, or the holder takes too long. The answer is then recorded later.
     lease: Option<HeldLease>,
     /// The manifest of a digest, if another gateway has stored it meanwhile.
     stored: Option<Manifest>,

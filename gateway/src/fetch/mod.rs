@@ -12,6 +12,7 @@
 //! | [`fill`] | the bytes of one download: memory, temporary files, digest check, slow readers, resumption |
 //! | `coordinator` | which gateway downloads a blob: the lease holder, or another one while there are no leases |
 //! | `lead` | downloads and uploads at the same time; what happens at shutdown or when the lease is lost |
+//! | `hand_over` | when a download counts as stalled, and how its leader lets another gateway continue |
 //! | `follow` | reads the download of another gateway, and what happens when that gateway breaks off |
 //! | `read_stored` | completes a download from the object store, if another gateway has stored the blob by now |
 //! | `peer` | the protocol between gateways: messages, and the time limits of a follower |
@@ -19,6 +20,7 @@
 //! | [`record`] | stores content and records it in the metadata; pending records while that is away |
 //! | [`region`] | copies from other regions: how long one may take, and how long a silent region is skipped |
 //! | [`manifests`] | manifests in memory, store and other regions; waits for the lease before an upstream is asked |
+//! | `first_serve` | whether a manifest is served for the first time |
 //! | `download_limits` | the most concurrent downloads, in total and by group; when a prefetch has to wait |
 //! | [`prefetch`] | downloads layers before a client requests them: which, how many, when it pauses |
 //! | [`error`] | why content could not be fetched, and after which errors the next upstream is asked |
@@ -26,7 +28,7 @@
 //! The time limits are in `crate::config` (`Timeouts`). The lifetime of a session, with which its leases end, is set in
 //! `proto::domain::lease`; who gets a lease is decided in `proto::state::leases`.
 //!
-//! A file uses only files further down in the order client_body and blobs, fills, lead and follow, coordinator, access, record, fill.
+//! A file uses only files further down in the order client_body and blobs, fills, lead and follow, hand_over, coordinator, access, record, fill.
 
 mod access;
 pub mod blobs;
@@ -36,7 +38,9 @@ mod download_limits;
 pub mod error;
 pub mod fill;
 mod fills;
+mod first_serve;
 mod follow;
+mod hand_over;
 pub(crate) mod in_order;
 mod lead;
 pub mod manifests;

@@ -215,7 +215,10 @@ async fn send_events(
             () = follower.dismissed() => return Ok(send(gone()).await?),
         };
         match next {
-            Some(Ok(piece)) => send(Pb::Data(piece)).await?,
+            Some(Ok(piece)) => {
+                follower.count(piece.len());
+                send(Pb::Data(piece)).await?;
+            }
             Some(Err(failure)) => {
                 return Ok(send(wire::failure_to(&failure).map_or_else(gone, Pb::Failed)).await?);
             }

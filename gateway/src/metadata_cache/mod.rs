@@ -32,20 +32,13 @@ use roadstead_proto::meta::{MetaError, MetaStore};
 use self::recent_failures::RecentFailures;
 pub use self::recent_failures::RequestKey;
 pub use self::rows::{AccessibleContent, DigestLookup};
+use self::rows::{ContentKey, content_key};
 pub use self::tags::{CachedTag, TagAnswers};
 use crate::cache::Cache;
 use crate::meta::snapshot::{RegistryView, UpstreamView};
 
 /// Rows of metadata in memory (tags, content access): some 300 bytes each.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct ContentKey {
-    upstream: UpstreamId,
-    epoch: Epoch,
-    repository: RepositoryName,
-    digest: Digest,
-}
 
 /// Counts the purges that this gateway has received. A row that was requested in an earlier generation may have been
 /// purged meanwhile, and is not kept.
@@ -74,11 +67,6 @@ impl std::fmt::Debug for MetadataCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("MetadataCache")
     }
-}
-
-fn content_key(view: &UpstreamView, repository: &RepositoryName, digest: &Digest) -> ContentKey {
-    let (upstream, epoch) = (view.upstream.id, view.upstream.epoch);
-    ContentKey { upstream, epoch, repository: repository.clone(), digest: *digest }
 }
 
 impl MetadataCache {
@@ -302,6 +290,16 @@ impl MetadataCache {
         let EntryRef { upstream, repository, reference } = entry;
         if let Some(cached) = reference.tag().and_then(|tag| self.tags.get(&(upstream, repository, tag.clone()))) {
             cached.merge_entry(row, true, self.clock.now());
+        }
+    }
+
+    /// Updates a tag from the metadata, if it is in memory and the metadata is available.
+    pub async fn reread_tag(&self, EntryRef { upstream, repository, reference }: &EntryRef) {
+        if let Some(tag) = reference.tag()
+            && let Some(cached) = self.tags.get(&(*upstream, repository.clone(), tag.clone()))
+            && let Ok(Some(entry)) = self.meta.tag_entry(*upstream, repository, tag, Consistency::Local).await
+        {
+            cached.merge_entry(entry, false, self.clock.now());
         }
     }
 

@@ -2,11 +2,26 @@
 
 use std::sync::Arc;
 
+use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{BlobLocation, ContentAccess};
-use roadstead_proto::domain::epoch::{FencingToken, Revision};
+use roadstead_proto::domain::epoch::{Epoch, FencingToken, Revision};
+use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::registry::{RegionId, UpstreamId};
 
 use crate::meta::snapshot::UpstreamView;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct ContentKey {
+    upstream: UpstreamId,
+    epoch: Epoch,
+    repository: RepositoryName,
+    digest: Digest,
+}
+
+pub(super) fn content_key(view: &UpstreamView, repository: &RepositoryName, digest: &Digest) -> ContentKey {
+    let (upstream, epoch) = (view.upstream.id, view.upstream.epoch);
+    ContentKey { upstream, epoch, repository: repository.clone(), digest: *digest }
+}
 
 /// Content that an upstream serves in a repository, with its location.
 #[derive(Debug, Clone, PartialEq, Eq)]

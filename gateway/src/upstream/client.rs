@@ -12,6 +12,7 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use roadstead_proto::domain::upstream::{SourceId, UpstreamUrl};
+use roadstead_proto::error::ErrorCode;
 use tokio::sync::mpsc;
 use url::Url;
 
@@ -143,6 +144,12 @@ impl UpstreamClient {
         if let Ok(repository) = view.upstream.settings.url.repository(repository) {
             self.guard.record_repository(&Account::of(view), &repository);
         }
+    }
+
+    /// Whether downloads are paused because of the upstream's rate limit.
+    pub fn is_rate_limited(&self, view: &UpstreamView) -> bool {
+        let fault = self.breakers.refusal(view, Circuit::Blobs, self.clock.monotonic());
+        fault.is_some_and(|fault| fault.code() == ErrorCode::ResourceExhausted)
     }
 
     /// Whether requests of a group to an upstream wait for their turn.

@@ -166,6 +166,14 @@ impl UpstreamFault {
         matches!(self, Self::Full(_) | Self::QueueFull)
     }
 
+    /// Whether no response arrived, so that the cause may be the network of one gateway.
+    pub fn may_be_local(&self) -> bool {
+        match self {
+            Self::Paused { fault, .. } => fault.may_be_local(),
+            other => matches!(other, Self::Connection(_) | Self::Timeout(_)),
+        }
+    }
+
     /// Whether other requests for the same content would get the same answer. A loop depends on the way that a request came,
     /// which its client can invent. A pause, and a fault that begins one, have an end of their own.
     pub fn applies_to_others(&self) -> bool {

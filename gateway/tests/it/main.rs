@@ -45,6 +45,7 @@ mod rules;
 mod shared_upstreams;
 mod sign_in;
 mod space;
+mod takeover;
 mod tenants;
 mod tokens;
 mod transport;

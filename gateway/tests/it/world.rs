@@ -152,7 +152,7 @@ impl World {
             mirror: Some(RegistryId(1)),
             transport: to_loopback(),
             names: Arc::new(SystemNames),
-            timeouts: Timeouts { stale: STALE, ..Timeouts::default() },
+            timeouts: Timeouts { stale: STALE, takeover: TIMEOUT, ..Timeouts::default() },
             keys: KEY.to_owned(),
             as_hub: false,
             store: None,

@@ -6,7 +6,7 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | `mod.rs` | whether to download, follow or read the store; how long an unreachable lease holder is waited for |
-//! | `other_downloads` | the downloads of a blob elsewhere: which ones could not be followed, and since when |
+//! | `other_downloads` | the downloads of a blob elsewhere: which ones could not be followed, and how often the leader may change |
 //! | `rendezvous` | which gateway downloads a blob while no leases are granted (pure) |
 
 mod other_downloads;
@@ -81,6 +81,14 @@ impl Coordination {
             Self::Uncoordinated => return None,
         };
         Some(ObjectKey { digest: fill.digest(), token })
+    }
+
+    pub(super) fn into_lease(self) -> Option<HeldLease> {
+        match self {
+            Self::Leased(lease) => Some(lease),
+            Self::Deferred { lease, .. } => lease.into_inner(),
+            Self::Uncoordinated => None,
+        }
     }
 
     /// Completes when another gateway may hold the lease.

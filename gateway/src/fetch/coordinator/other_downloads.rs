@@ -8,6 +8,10 @@ use roadstead_proto::domain::lease::{GatewayId, Holder};
 use roadstead_proto::wire::pb::peer::v1 as pb;
 use tokio::time::Instant;
 
+/// Most changes of the leader without progress. If the third leader gets nothing either, the cause is the upstream. That leader
+/// keeps the download until it times out, so that a slow upstream can still answer.
+const LEADER_CHANGES_MAX: u32 = 2;
+
 /// A download to follow at another gateway.
 pub(in crate::fetch) struct PeerDownload {
     pub(in crate::fetch) address: String,
@@ -41,6 +45,10 @@ pub(in crate::fetch) struct OtherDownloads {
     pub(super) tried: HashSet<GatewayId>,
     /// The last search found no gateway that works on the blob.
     pub(super) found_none: bool,
+    /// The offset at which the leader last changed, and how often it changed there.
+    changes: (u64, u32),
+    /// This gateway has led and got nothing, so the others should acquire the lease first.
+    pub(in crate::fetch) has_stalled: bool,
 }
 
 impl OtherDownloads {
@@ -59,16 +67,37 @@ impl OtherDownloads {
         self.is_separate |= self.unreadable.replace(object).is_some();
     }
 
-    /// Notes that a gateway could not be followed to the end.
-    pub(in crate::fetch) fn lost(&mut self, peer: &PeerDownload) {
-        if let Some(chosen) = &peer.chosen {
-            self.tried.insert(chosen.clone());
-        }
+    /// Notes that a gateway could not be followed beyond `offset`.
+    pub(in crate::fetch) fn lost(&mut self, peer: &PeerDownload, offset: u64) {
+        let mut is_new = peer.chosen.as_ref().is_some_and(|chosen| self.tried.insert(chosen.clone()));
         if let Some(holder) = &peer.holder
             && self.unreachable.is_none_or(|(token, _)| token != holder.token)
         {
             self.unreachable = Some((holder.token, Instant::now()));
+            is_new = true;
         }
+        if is_new {
+            self.leader_changed(offset);
+        }
+    }
+
+    /// Notes that this gateway hands its download over, because it got nothing beyond `offset`.
+    pub(in crate::fetch) fn stalled(&mut self, offset: u64) {
+        (self.has_stalled, self.found_none) = (true, false);
+        self.leader_changed(offset);
+    }
+
+    fn leader_changed(&mut self, offset: u64) {
+        self.changes = (offset, self.changes_at(offset) + 1);
+    }
+
+    fn changes_at(&self, offset: u64) -> u32 {
+        if self.changes.0 == offset { self.changes.1 } else { 0 }
+    }
+
+    /// Whether another gateway should try to get the bytes from `offset` on.
+    pub(in crate::fetch) fn may_change_leader(&self, offset: u64) -> bool {
+        self.changes_at(offset) < LEADER_CHANGES_MAX
     }
 
     /// Notes that a gateway is being followed, which clears earlier failures.

@@ -69,6 +69,11 @@ use crate::metadata_cache::CacheGeneration;
 pub(super) struct FollowerGuard(Arc<Fill>);
 
 impl FollowerGuard {
+    /// Counts bytes that are sent to this follower.
+    pub(super) fn count(&self, bytes: usize) {
+        self.0.relayed.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
     /// Completes when the fill can no longer be followed.
     pub(super) async fn dismissed(&self) {
         let mut can_be_followed = self.0.can_be_followed.subscribe();
@@ -105,6 +110,8 @@ pub(super) struct Fill {
     requesters: Requesters,
     /// Number of gateways that follow.
     followers: watch::Sender<usize>,
+    /// Bytes sent to them.
+    relayed: AtomicU64,
     /// Further readers. Access to a running fill requires the same proof as access to stored bytes.
     readers: Mutex<AdmittedReaders>,
 }
@@ -133,6 +140,7 @@ impl Fill {
             began: AtomicU64::new(u64::MAX),
             copied: OnceLock::new(),
             followers: watch::Sender::new(0),
+            relayed: AtomicU64::new(0),
             readers: Mutex::default(),
         }
     }
@@ -218,6 +226,11 @@ impl Fill {
     /// Waits until another gateway follows.
     pub(super) async fn followed(&self) {
         drop(self.followers.subscribe().wait_for(|followers| *followers > 0).await);
+    }
+
+    /// The bytes that were received, and those that were sent to followers.
+    pub(super) fn transferred(&self) -> (u64, u64) {
+        (self.progress.borrow().received, self.relayed.load(Ordering::Relaxed))
     }
 
     /// Sets the storage result. Later calls have no effect.

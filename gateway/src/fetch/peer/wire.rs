@@ -53,7 +53,7 @@ pub(in crate::fetch) fn failure_to(failure: &FillError) -> Option<pb::Failed> {
         retry_after_ms: None,
     };
     match failure {
-        FillError::Upstream { fault, .. } => Some(fault_to(fault)),
+        FillError::Upstream { fault, .. } => (!fault.is_own()).then(|| fault_to(fault)),
         FillError::Corrupt(_) | FillError::TooLarge(_) | FillError::SizeChanged { .. } => {
             Some(bad_answer(failure.to_string()))
         }
@@ -188,6 +188,9 @@ mod tests {
     #[test]
     fn our_own_trouble_is_nobody_elses() {
         assert!(failure_to(&FillError::Abandoned).is_none());
+        assert!(
+            failure_to(&FillError::Upstream { upstream: String::new(), fault: UpstreamFault::QueueFull }).is_none()
+        );
         assert!(failure_to(&FillError::TooLarge(7)).is_some());
     }
 }

@@ -134,6 +134,10 @@ impl PendingWriter {
                 match lease.complete(|key, token| Completion { key, token, ..completion }).await {
                     Ok(CompletionResult::Live(location)) => {
                         self.forget_unless(object, location.map(|location| location.key));
+                        if record.tag.is_some() {
+                            // A later answer takes precedence, and is not announced if it only confirms the recorded tag.
+                            self.metadata.reread_tag(&record.entry).await;
+                        }
                         RecordAttempt::Done
                     }
                     Ok(CompletionResult::Outdated) => {
