@@ -22,7 +22,7 @@ use crate::blocking::blocking;
 use crate::clock::ClusterClock;
 use crate::config::{Components, Config, Formation};
 use crate::directory::Directory;
-use crate::error::{StartError, Stopped};
+use crate::error::{StartError, Stopped, raft_error};
 use crate::greeting::Greeter;
 use crate::group_name::GroupName;
 use crate::local::LocalMeta;
@@ -32,6 +32,7 @@ use crate::raft::log::LogStore;
 use crate::raft::log_file::LogFile;
 use crate::raft::machine::Machine;
 use crate::raft::network::{MembershipWatch, Peers};
+use crate::raft::slow_members::SlowMembers;
 use crate::raft::snapshot::{SnapshotFile, Snapshots};
 use crate::raft::writer::Writer;
 use crate::raft::{Group, LogId, Types};
@@ -58,6 +59,7 @@ pub struct Node {
     pub(crate) snapshots: Arc<Snapshots>,
     /// `None` after shutdown.
     log: Mutex<Option<OpenLog>>,
+    slow_members: Arc<SlowMembers>,
     jobs: TaskTracker,
     /// Ends the jobs, also if the member is dropped without a shutdown.
     stop: DropGuard,
@@ -80,10 +82,9 @@ impl Node {
     /// # Errors
     /// Returns an error if the directory belongs to another member, is in use, incomplete or damaged.
     pub fn start(config: Config, components: Components) -> BoxFuture<'static, Result<Self, StartError>> {
-        let dialer = components.dialer.clone();
-        let node_id = config.node_id;
-        Box::pin(Self::start_with(config, components, move |name, clock| {
-            let peers = Peers::new(node_id, name, dialer, clock);
+        let (dialer, node_id) = (components.dialer.clone(), config.node_id);
+        Box::pin(Self::start_with(config, components, move |name, slow_members, clock| {
+            let peers = Peers::new(node_id, name, dialer, slow_members, clock);
             let watching_peers = peers.clone();
             (peers, Box::new(move |membership| watching_peers.watch_membership(membership)))
         }))
@@ -94,7 +95,11 @@ impl Node {
     pub(crate) async fn start_with<N>(
         config: Config,
         components: Components,
-        connect: impl FnOnce(Arc<GroupName>, Arc<ClusterClock>) -> (N, Box<dyn FnOnce(MembershipWatch) + Send>),
+        connect: impl FnOnce(
+            Arc<GroupName>,
+            Arc<SlowMembers>,
+            Arc<ClusterClock>,
+        ) -> (N, Box<dyn FnOnce(MembershipWatch) + Send>),
     ) -> Result<Self, StartError>
     where
         N: RaftNetworkFactory<Types>,
@@ -121,8 +126,9 @@ impl Node {
         let writer = Writer::start(Arc::clone(&log));
         let store = LogStore::new(Arc::clone(&log), writer.clone(), Arc::clone(&state));
         let name = Arc::new(GroupName::new(config.data_dir.clone(), &marker));
+        let slow_members = Arc::default();
         let clock = Arc::new(ClusterClock::new(config.node_id, components.clock));
-        let (network, watch_membership) = connect(Arc::clone(&name), Arc::clone(&clock));
+        let (network, watch_membership) = connect(Arc::clone(&name), Arc::clone(&slow_members), Arc::clone(&clock));
         let group = Group::new(config.node_id, raft_config, network, store, machine).await.map_err(raft_error)?;
         watch_membership(group.server_metrics());
         let meta = Arc::new(LocalMeta {
@@ -154,6 +160,7 @@ impl Node {
             meta,
             snapshots,
             log: Mutex::new(Some(OpenLog { file: log, closed: log_closed, writer, disk_waits, _lock: lock })),
+            slow_members,
             jobs: TaskTracker::new(),
             stop: CancellationToken::new().drop_guard(),
             last_index_at_start,
@@ -194,7 +201,7 @@ impl Node {
         let membership = Arc::clone(&self.membership);
         self.every(timing.heartbeat, move || {
             let membership = Arc::clone(&membership);
-            async move { membership.leadership.yield_if_disk_is_full().await }
+            async move { membership.leadership.lead().await }
         });
         let (publisher, membership) = (Arc::clone(&self.meta.publisher), Arc::clone(&self.membership));
         self.every(WATCH_HEARTBEAT, move || {
@@ -331,6 +338,7 @@ impl Node {
             unsynced: self.meta.state.unsynced(),
             snapshot: metrics.snapshot.map(|id| id.index),
             is_disk_full: self.meta.disk.is_full(),
+            slow_voters: self.slow_members.among(metrics.membership_config.voter_ids()),
             log_entries,
             log_bytes: size(LOG_FILE),
             state_bytes: size(STATE_FILE),
@@ -394,8 +402,4 @@ impl Node {
         }
         flushed.and(synced)
     }
-}
-
-fn raft_error(error: impl std::fmt::Display) -> StartError {
-    StartError::Raft(error.to_string())
 }

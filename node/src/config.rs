@@ -55,6 +55,8 @@ pub enum Formation {
 pub struct Timing {
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
+    /// How long the answer to a heartbeat counts. Less than `election_min`.
+    pub heartbeat_timeout: Duration,
     /// Minimum election timeout.
     pub election_min: Duration,
     /// Maximum election timeout. Also the duration of the leader's lease.
@@ -74,8 +76,11 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            // Also the time limit for the response to a heartbeat: if a quorum is slower, the leader accepts no writes.
-            heartbeat: Duration::from_millis(400),
+            // The leader's lease counts from when a heartbeat was due. On a slow line it waits for the previous answer, and
+            // then ages by this interval at most.
+            heartbeat: Duration::from_millis(200),
+            // The longest round trip between the members of a quorum. If they are slower, the leader accepts no writes.
+            heartbeat_timeout: Duration::from_millis(650),
             // A follower becomes a candidate when it has received no heartbeat for the leader's lease (`election_max`)
             // plus a random time between `election_min` and `election_max`: 1.6 to 1.7 s after the leader's last
             // heartbeat, more if votes split. A vote counts if it arrives within `election_min`. Before a member votes

@@ -60,3 +60,7 @@ pub struct Stopped {
     /// The reason for the stop.
     pub reason: String,
 }
+
+pub(crate) fn raft_error(error: impl std::fmt::Display) -> StartError {
+    StartError::Raft(error.to_string())
+}

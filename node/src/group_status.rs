@@ -9,7 +9,7 @@ use roadstead_proto::wire::pb::admin::v1::admin_client::AdminClient;
 use tokio::time::timeout;
 
 use crate::membership::{PEER_TIMEOUT, remote_error};
-use crate::{Node, Role};
+use crate::{Node, Role, Status};
 
 fn role(role: Role) -> pb::NodeRole {
     match role {
@@ -39,9 +39,7 @@ impl Node {
             log_bytes: status.log_bytes,
             state_bytes: status.state_bytes,
             certificate_expires_at: self.membership().dialer.identity().map(|identity| identity.renew_before().0),
-            error: self.membership().stop_reason.reason().unwrap_or_else(|| {
-                if status.is_disk_full { "its disk is full: free some space".to_owned() } else { String::new() }
-            }),
+            error: self.membership().stop_reason.reason().unwrap_or_else(|| self.problem(&status)),
         };
         pb::StatusResponse {
             cluster: status.cluster,
@@ -50,6 +48,20 @@ impl Node {
             nodes: vec![own],
             fleet: self.meta().fleet().await.map(|fleet| fleet.to_message()),
         }
+    }
+
+    /// What keeps this member from working. Empty if nothing does.
+    fn problem(&self, status: &Status) -> String {
+        if status.is_disk_full {
+            return "its disk is full: free some space".to_owned();
+        }
+        if status.slow_voters.is_empty() {
+            return String::new();
+        }
+        let slow = status.slow_voters.iter().map(|(node, took)| format!("{} ms to node {node}", took.as_millis()));
+        let (slow, limit) =
+            (slow.collect::<Vec<_>>().join(" and "), self.membership().timing.heartbeat_timeout.as_millis());
+        format!("its round trips take {slow}; writes need a majority of voters within {limit} ms: check the network")
     }
 
     /// The status of every member. A member that does not respond in time is listed with the reason, and does not delay

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use openraft::Instant as _;
+use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::vote::RaftLeaderId;
-use openraft::{LinearizerOption, ReadPolicy};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::command::{Command, Proposal};
 use roadstead_proto::domain::epoch::{FencingToken, Revision};
@@ -28,6 +28,7 @@ use tokio::time::timeout;
 
 use crate::clock::ClusterClock;
 use crate::raft::compaction::Compactor;
+use crate::raft::config::by_heartbeats;
 use crate::raft::{ApplyAnswer, Group, Types, Write};
 use crate::sessions::Sessions;
 use crate::store::disk::Disk;
@@ -57,7 +58,7 @@ impl LocalMeta {
     /// A consistent view of the rows.
     async fn view(&self, consistency: Consistency) -> Result<View, MetaError> {
         if consistency == Consistency::Linearizable {
-            self.confirm_leadership(ReadPolicy::ReadIndex.into()).await?;
+            self.confirm_leadership(by_heartbeats()).await?;
         }
         self.state.read().map_err(|error| MetaError::Unavailable(error.to_string()))
     }
@@ -172,7 +173,8 @@ impl LocalMeta {
     /// Whether a quorum responded to this member, the leader, recently.
     fn has_quorum_contact(&self) -> bool {
         let metrics = self.group.metrics().borrow_watched().clone();
-        let recent = SESSION_TTL / 3;
+        // On a slow line, the last answer is to a heartbeat of two round trips ago.
+        let recent = SESSION_TTL / 2;
         self.is_only_voter() || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < recent)
     }
 

@@ -27,6 +27,8 @@ pub struct Status {
     pub snapshot: Option<u64>,
     /// Whether its disk is full: it records nothing until there is space.
     pub is_disk_full: bool,
+    /// The voters whose answers to it come too late to count for the quorum, with their round trip.
+    pub slow_voters: Vec<(u64, std::time::Duration)>,
     /// Number of entries in its log.
     pub log_entries: u64,
     /// Size of the log file in bytes.

@@ -89,6 +89,7 @@ struct Gauges {
     leads: Gauge<u64>,
     has_leader: Gauge<u64>,
     voters: Gauge<u64>,
+    slow_voters: Gauge<u64>,
     term: Gauge<u64>,
     last_log: Gauge<u64>,
     committed: Gauge<u64>,
@@ -108,6 +109,7 @@ impl Gauges {
             leads: gauge("roadstead_node_leads", "Whether this node leads"),
             has_leader: gauge("roadstead_node_has_leader", "Whether this node knows of a leader"),
             voters: gauge("roadstead_node_voters", "Voters of the cluster, as this node knows them"),
+            slow_voters: gauge("roadstead_node_slow_voters", "Voters that answer this node too late for the quorum"),
             term: gauge("roadstead_node_term", "Raft term"),
             last_log: gauge("roadstead_node_last_log_index", "Last entry of the raft log"),
             committed: gauge("roadstead_node_committed_index", "Last entry that is known to be committed"),
@@ -126,6 +128,7 @@ impl Gauges {
         set(&self.leads, (status.role == Role::Leader).into());
         set(&self.has_leader, status.leader.is_some().into());
         set(&self.voters, status.voters.len() as u64);
+        set(&self.slow_voters, status.slow_voters.len() as u64);
         set(&self.term, status.term);
         set(&self.last_log, status.last_log.unwrap_or(0));
         set(&self.committed, status.committed.unwrap_or(0));

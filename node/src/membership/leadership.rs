@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::{Instant as _, RaftMetrics, ReadPolicy};
+use openraft::{Instant as _, RaftMetrics};
 use roadstead_proto::domain::limits;
 use tokio::time::{Instant, timeout};
 
 use super::error::{MembershipError, no_quorum, not_leader, unavailable};
 use crate::Timing;
 use crate::group_name::GroupName;
+use crate::raft::config::by_heartbeats;
 use crate::raft::{Group, Types};
 use crate::store::disk::Disk;
 
@@ -69,7 +70,7 @@ impl Leadership {
 
     /// Confirms by a quorum that this member leads now.
     pub(super) async fn confirm(&self) -> Result<(), MembershipError> {
-        match timeout(self.timing.change_timeout, self.group.ensure_linearizable(ReadPolicy::ReadIndex)).await {
+        match timeout(self.timing.change_timeout, self.group.ensure_linearizable(by_heartbeats())).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(forward)),
             Ok(Err(error)) => Err(unavailable(error)),
@@ -101,8 +102,17 @@ impl Leadership {
         }
     }
 
-    /// Asks another voter to lead if the disk of this leader is full. One step of a periodic job.
-    pub(crate) async fn yield_if_disk_is_full(&self) {
+    /// Sends a heartbeat if this member leads others. One step of a periodic job.
+    pub(crate) async fn lead(&self) {
+        if self.leading().is_ok_and(|metrics| metrics.membership_config.nodes().count() > 1) {
+            // Fails only if raft has stopped.
+            drop(self.group.trigger().heartbeat().await);
+        }
+        self.yield_if_disk_is_full().await;
+    }
+
+    /// Asks another voter to lead if the disk of this leader is full.
+    async fn yield_if_disk_is_full(&self) {
         let Ok(metrics) = self.leading() else { return self.is_yielding.store(false, Ordering::Relaxed) };
         // After a request raft takes no writes until another member leads, so the request is repeated even if there is
         // space again.

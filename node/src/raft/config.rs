@@ -2,15 +2,25 @@
 
 use std::time::Duration;
 
-use openraft::SnapshotPolicy;
+use openraft::{LinearizerOption, ReadPolicy, SnapshotPolicy};
 
 use crate::config::Config;
+
+/// How long a leader waits for the answers to a new round of heartbeats: two of the longest round trips, because the round begins
+/// when the previous one has ended.
+const HEARTBEAT_ROUND_TIMEOUT: Duration = Duration::from_millis(1400);
+
+/// Leadership is confirmed by a new round of heartbeats.
+pub(crate) fn by_heartbeats() -> LinearizerOption {
+    LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(HEARTBEAT_ROUND_TIMEOUT)
+}
 
 pub(crate) fn raft_config(config: &Config) -> openraft::Config {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     openraft::Config {
         cluster_name: "roadstead".to_owned(),
-        heartbeat_interval: millis(config.timing.heartbeat),
+        // openraft uses this as the time limit of a heartbeat too. The member triggers heartbeats more often by itself.
+        heartbeat_interval: millis(config.timing.heartbeat_timeout),
         election_timeout_min: millis(config.timing.election_min),
         election_timeout_max: millis(config.timing.election_max),
         // A member that was partitioned must not depose the leader when it comes back.

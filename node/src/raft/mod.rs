@@ -12,6 +12,7 @@
 //! | [`snapshot`] | the snapshot file: its format, how it is written and exported, how damage is detected |
 //! | `sync_guard` | how many bytes of a new snapshot may be unsynced |
 //! | [`network`] | calls to other members: their address, timeouts, when a stalled snapshot transfer is aborted |
+//! | [`slow_members`] | when a member is reported because its answers come too late |
 //! | [`wire`] | raft's messages between members to and from protobuf |
 //!
 //! The defaults of compaction and of the election timeouts are in `crate::config`. Calls from other members arrive in
@@ -24,6 +25,7 @@ pub(crate) mod log;
 pub(crate) mod log_file;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod slow_members;
 pub(crate) mod snapshot;
 mod sync_guard;
 pub(crate) mod wire;

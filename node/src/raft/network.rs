@@ -27,24 +27,29 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use prost::Message as _;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::rpc::{Dialer, ProcessRole};
 use roadstead_proto::wire::pb::raft::v1 as pb;
 use roadstead_proto::wire::pb::raft::v1::raft_client::RaftClient;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::codec::StoredValue;
+use super::slow_members::SlowMembers;
 use super::snapshot::SnapshotFile;
 use super::{Snapshot, Types, Vote, wire};
 use crate::blocking::blocking;
 use crate::clock::ClusterClock;
 use crate::group_name::GroupName;
 
-/// Time limit for an append with entries. openraft's own limit is the heartbeat interval, which is shorter than an
+/// Time limit for an append with entries. openraft's own limit is that of a heartbeat, which is shorter than an
 /// fsync on a busy disk: the same entries would be sent again and again.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
+/// An append gets one more second for this many bytes: on a slow line, TCP needs several round trips for them.
+const APPEND_BYTES_PER_SECOND: usize = 128 << 10;
 
 /// Size of the pieces in which a snapshot is sent.
 const SNAPSHOT_PIECE: usize = 256 << 10;
@@ -67,11 +72,18 @@ pub(crate) struct Peers {
     membership: Arc<OnceLock<MembershipWatch>>,
     /// Members whose last call failed. Only changes are logged.
     unreachable: Arc<Mutex<BTreeSet<u64>>>,
+    slow: Arc<SlowMembers>,
 }
 
 impl Peers {
-    pub(crate) fn new(node_id: u64, name: Arc<GroupName>, dialer: Dialer, clock: Arc<ClusterClock>) -> Self {
-        Self { node_id, name, dialer, clock, membership: Arc::default(), unreachable: Arc::default() }
+    pub(crate) fn new(
+        node_id: u64,
+        name: Arc<GroupName>,
+        dialer: Dialer,
+        slow: Arc<SlowMembers>,
+        clock: Arc<ClusterClock>,
+    ) -> Self {
+        Self { node_id, name, dialer, clock, membership: Arc::default(), unreachable: Arc::default(), slow }
     }
 
     /// Sets the membership in which addresses are looked up from now on.
@@ -165,6 +177,27 @@ impl Peer {
             }
         }
     }
+
+    /// Makes a small call whose answer counts within `limit`. The call continues after that, so that a new connection is
+    /// completed, and a slow member can be told from an unreachable one.
+    async fn timed_call<T: Send + 'static, F: Future<Output = CallResult<T>> + Send + 'static>(
+        &self,
+        action: RPCTypes,
+        limit: Duration,
+        call: impl FnOnce(RaftClient<Channel>) -> F,
+    ) -> Result<T, RPCError<Types>> {
+        let (slow, target, sent_at) = (Arc::clone(&self.peers.slow), self.target, Instant::now());
+        let spawn = |client| {
+            let call = tokio::time::timeout(APPEND_TIMEOUT.max(limit), call(client));
+            let task = tokio::spawn(async move {
+                let response = call.await.map_err(|_| Status::unavailable("no response"))??;
+                slow.record(target, sent_at.elapsed(), limit);
+                Ok(response)
+            });
+            async { task.await.unwrap_or_else(|_| Err(Status::unavailable("the call was aborted"))) }
+        };
+        self.call(action, limit, spawn).await
+    }
 }
 
 /// A client with Roadstead's message size limit.
@@ -184,10 +217,13 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
         let request = wire::append_request(self.envelope(), &rpc);
+        let timeout = APPEND_TIMEOUT + Duration::from_secs((request.encoded_len() / APPEND_BYTES_PER_SECOND) as u64);
         let call = |mut client: RaftClient<Channel>| async move { client.append(request).await };
-        let response = self.call(RPCTypes::AppendEntries, timeout, call).await?;
+        let response = match rpc.entries.is_empty() {
+            true => self.timed_call(RPCTypes::AppendEntries, option.hard_ttl(), call).await?,
+            false => self.call(RPCTypes::AppendEntries, timeout, call).await?,
+        };
         self.record_time(response.time);
         decoded(wire::append_response_from(response))
     }
@@ -199,7 +235,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = wire::vote_request(self.envelope(), &rpc);
         let call = |mut client: RaftClient<Channel>| async move { client.vote(request).await };
-        let response = self.call(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        let response = self.timed_call(RPCTypes::Vote, option.hard_ttl(), call).await?;
         self.record_time(response.time);
         decoded(wire::vote_response_from(response))
     }
@@ -211,7 +247,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = wire::vote_request(self.envelope(), &rpc);
         let call = |mut client: RaftClient<Channel>| async move { client.pre_vote(request).await };
-        let response = self.call(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        let response = self.timed_call(RPCTypes::Vote, option.hard_ttl(), call).await?;
         self.record_time(response.time);
         decoded(wire::vote_response_from(response))
     }

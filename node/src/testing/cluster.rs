@@ -35,6 +35,7 @@ pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn timing() -> Timing {
     Timing {
         heartbeat: Duration::from_millis(500),
+        heartbeat_timeout: Duration::from_millis(900),
         election_min: Duration::from_millis(1000),
         election_max: Duration::from_millis(1500),
         ..Timing::default()
@@ -109,7 +110,7 @@ impl Cluster {
         let medium = Arc::new(disk.clone());
         let components = Components { clock: Arc::clone(&self.clock), medium, ..Components::default() };
         let network = Network { from: id, wire: Arc::clone(&self.wire) };
-        let connect = |_, _| -> (Network, Box<dyn FnOnce(MembershipWatch) + Send>) { (network, Box::new(drop)) };
+        let connect = |_, _, _| -> (Network, Box<dyn FnOnce(MembershipWatch) + Send>) { (network, Box::new(drop)) };
         let node = Node::start_with(config, components, connect).await.expect("the member starts");
         if !self.name.is_empty() {
             node.membership().join(self.name.clone()).await.expect("the name of the group");

@@ -112,11 +112,22 @@ async fn a_slow_member_counts_for_the_quorum() {
     net.form(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
     let [slow, isolated] = others(leader)[..] else { panic!("there are three members") };
-    net.delay(slow, Duration::from_millis(250));
+    net.delay(slow, Duration::from_millis(450));
     net.isolate(isolated);
     // Without writes, and after the lease of the last one has expired: only answers to heartbeats confirm the leader.
     tokio::time::sleep(2 * net.timing.election_max).await;
     net.leader(&[leader, slow]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_too_slow_for_the_quorum_is_reported() {
+    let (net, leader) = three().await;
+    let slow = others(leader)[0];
+    net.delay(slow, net.timing.heartbeat_timeout + Duration::from_millis(50));
+    let is_reported = || net.node(leader).status().slow_voters.iter().any(|(node, _)| *node == slow);
+    net.until("the leader names the slow member", is_reported).await;
+    let status = net.admin(leader).status(pb::StatusRequest { local: true }).await.expect("a status").into_inner();
+    assert!(status.nodes[0].error.contains("a majority of voters within 900 ms"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

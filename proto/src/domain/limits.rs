@@ -193,7 +193,7 @@ pub const TOUCH_EVERY: Duration = Duration::from_secs(5);
 
 /// How long a watch may receive nothing before it counts as broken: six heartbeats.
 pub const WATCH_SILENCE_MAX: Duration = Duration::from_secs(3);
-/// Connect timeout for nodes and gateways, which are close by.
+/// TCP connect timeout for nodes and gateways: longer than the longest round trip that raft tolerates.
 pub const RPC_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a connection to a node or a gateway is pinged. Without pings it hangs after a partition that has healed.
 pub const RPC_PING_EVERY: Duration = Duration::from_secs(2);

@@ -158,7 +158,8 @@ impl Dialer {
         // TLS is below HTTP here, because the certificates can be replaced.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| DialError { address: address.to_owned(), reason: error.to_string() })?
-            .connect_timeout(limits::RPC_CONNECT_TIMEOUT)
+            // One round trip for TCP, and one for TLS.
+            .connect_timeout(2 * limits::RPC_CONNECT_TIMEOUT)
             .http2_keep_alive_interval(limits::RPC_PING_EVERY)
             .keep_alive_timeout(limits::RPC_PING_TIMEOUT)
             .keep_alive_while_idle(true)

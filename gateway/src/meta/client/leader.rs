@@ -108,10 +108,12 @@ where
 {
     let channel = members.channel(address).map_err(CallFailure::NotExecuted)?;
     // A read that hangs can be repeated elsewhere in time. A write that hangs cannot be repeated, so it may use the
-    // whole deadline.
+    // whole deadline. On slow lines a call takes longer without hanging: a write needs some more round trips than a keep-alive.
+    let (began, attempt) = (Instant::now(), limits::META_LEADER_TIMEOUT / 3);
+    let attempt = attempt + attempt.min(3 * members.latency());
     let until = match effects {
         SideEffects::Once => deadline,
-        SideEffects::None | SideEffects::Repeatable => deadline.min(Instant::now() + limits::META_LEADER_TIMEOUT / 3),
+        SideEffects::None | SideEffects::Repeatable => deadline.min(began + attempt),
     };
     let timeout = until.saturating_duration_since(Instant::now());
     let answer = match timeout_at(until, send(channel, timeout)).await {
@@ -122,6 +124,9 @@ where
     match &answer {
         Err(CallFailure::Unknown(_)) => members.record_timeout(address),
         _ => members.clear_timeout(address),
+    }
+    if answer.is_ok() {
+        members.record_latency(began.elapsed());
     }
     answer
 }
@@ -172,6 +177,19 @@ mod tests {
             let (is_answered, duration, _) = call_with_hanging_members(usize::MAX, effects).await;
             let timeout = limits::META_LEADER_TIMEOUT;
             assert!(!is_answered && (timeout - TICK..timeout + TICK).contains(&duration), "{effects:?}: {duration:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_may_take_longer_on_a_slow_line() {
+        let members = Members::new(vec!["a:1".to_owned()], Dialer::through(Arc::new(Unreachable)));
+        for (milliseconds, effects) in [(600, SideEffects::None), (2500, SideEffects::Repeatable)] {
+            let send = |_, _| async move {
+                sleep(Duration::from_millis(milliseconds)).await;
+                Ok(Response::new(()))
+            };
+            let answer = call(&members, Instant::now() + limits::META_LEADER_TIMEOUT, effects, send).await;
+            assert!(answer.is_ok(), "{milliseconds} ms: {answer:?}");
         }
     }
 

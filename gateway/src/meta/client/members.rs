@@ -40,6 +40,8 @@ struct MemberState {
     are_unreachable: bool,
     /// The last leader call found no leader until its deadline.
     is_leaderless: bool,
+    /// How long the slowest of the recent leader calls took.
+    latency: Duration,
 }
 
 impl Members {
@@ -165,6 +167,17 @@ impl Members {
     /// The lock for probing whether any member answers again; `None` if another caller holds it.
     pub(super) fn try_probe(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         self.probe_lock.try_lock().ok()
+    }
+
+    /// How long the slowest of the recent leader calls took.
+    pub(super) fn latency(&self) -> Duration {
+        self.state().latency
+    }
+
+    /// Records how long a member took to answer a leader call. Earlier calls count less with each answer.
+    pub(super) fn record_latency(&self, latency: Duration) {
+        let mut state = self.state();
+        state.latency = latency.max(state.latency * 7 / 8);
     }
 
     pub(super) fn leader(&self) -> Option<String> {
