@@ -179,12 +179,13 @@ impl fmt::Debug for SignedUrl {
 pub struct PutBody {
     stream: BodyStream,
     verified: bool,
+    size: Option<u64>,
 }
 
 impl PutBody {
     /// A body that is not verified yet. The store hashes it while streaming and commits only if the digest matches.
     pub fn unchecked(stream: BodyStream) -> Self {
-        Self { stream, verified: false }
+        Self { stream, verified: false, size: None }
     }
 
     /// A body whose producer verifies the digest: the stream ends in `Ok` only if it matches, and in an error
@@ -192,12 +193,23 @@ impl PutBody {
     /// error is the producer's `DigestMismatch`, the put fails with
     /// [`StorageErrorKind::Rejected`](crate::error::StorageErrorKind::Rejected).
     pub fn verified(stream: BodyStream) -> Self {
-        Self { stream, verified: true }
+        Self { stream, verified: true, size: None }
     }
 
     /// An unverified body that is completely in memory.
     pub fn from_bytes(bytes: Bytes) -> Self {
         Self::unchecked(Box::pin(futures::stream::iter([Ok(bytes)])))
+    }
+
+    /// States the size in bytes, if it is known. It only decides the [size of the parts](crate::parts): the body may be shorter.
+    #[must_use]
+    pub fn with_size(self, size: Option<u64>) -> Self {
+        Self { size, ..self }
+    }
+
+    /// The stated size in bytes.
+    pub fn size(&self) -> Option<u64> {
+        self.size
     }
 
     /// Whether the producer verifies the digest.

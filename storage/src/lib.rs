@@ -23,6 +23,7 @@
 //! | [`staged`] | a download that is written directly to its final file; removed if it is not committed | `checksums` |
 //! | [`floor`] | refuses a write that would leave too little free disk space | nothing |
 //! | `memory` | which chunks and checksums stay in memory, and which are evicted | the above |
+//! | [`parts`] | the sizes of the parts of an upload, by the size of the body | nothing |
 //! | `read_budget` | a limit in bytes for the memory of reads: wait for a share, or do without | nothing |
 //! | [`object`] | reads, writes, lists and deletes objects in a directory or bucket | the above |
 //! | [`cloud`] | buckets: credentials, timeouts, retries, circuit breaker, checks at start | `config`, [`object`] |
@@ -39,7 +40,8 @@
 //! (`fetch`), and when a client is redirected to the bucket (`pull::redirect`).
 //!
 //! Three properties always hold: an object is visible as a whole or not at all; no unverified byte is returned; memory
-//! use is limited by [`config::Config`], whatever the number and size of blobs, readers and writers.
+//! use is limited by [`config::Config`], whatever the number of blobs, readers and writers. Only huge blobs
+//! exceed it, by at most two parts of an upload and the checksums of four objects.
 
 pub mod blob;
 mod checksum_keys;
@@ -54,6 +56,7 @@ pub mod metered;
 mod metrics;
 pub mod object;
 pub mod open;
+pub mod parts;
 mod read_budget;
 pub mod staged;
 #[cfg(any(test, feature = "test-util"))]

@@ -1,7 +1,7 @@
 //! The memory caches for chunks of blobs and for checksums of large objects. Each is limited by bytes.
 //!
 //! Entries never expire: a key is written once, so its cached content stays valid. moka counts accesses and admits a
-//! new entry only if it is requested more often than the entry that it would evict. So one pass over a huge layer does
+//! new chunk only if it is requested more often than the entry that it would evict. So one pass over a huge layer does
 //! not evict popular content.
 //!
 //! moka applies insertions in batches. Without further measures, 64 chunks of 4 MiB could wait in its queue above the
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use moka::future::Cache;
+use moka::policy::EvictionPolicy;
 use roadstead_proto::domain::entry::ObjectKey;
 use roadstead_proto::domain::limits::CHUNK_BYTES;
 
@@ -124,7 +125,11 @@ pub(crate) struct ChecksumMemory(Cache<ObjectKey, Arc<Checksums>>);
 
 impl ChecksumMemory {
     pub(crate) fn new(capacity: u64) -> Self {
-        Self(Cache::builder().max_capacity(capacity).weigher(|_, sums: &Arc<Checksums>| weight(sums.weight())).build())
+        // Checksums that are not kept are loaded again for every chunk. So those of a huge object always fit, and are admitted
+        // although they displace many others.
+        let most = u32::try_from(capacity / 4).unwrap_or(u32::MAX);
+        let cache = Cache::builder().max_capacity(capacity).eviction_policy(EvictionPolicy::lru());
+        Self(cache.weigher(move |_, sums: &Arc<Checksums>| weight(sums.weight()).min(most)).build())
     }
 
     /// Returns the checksums, or loads them once for all concurrent callers.

@@ -49,8 +49,9 @@ impl BlobStore for VerifiedStore {
     }
 
     async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
+        let size = body.size();
         let body = if body.is_vouched() { body } else { PutBody::verified(verified(body.into_stream(), key.digest)) };
-        self.inner.put(key, body).await
+        self.inner.put(key, body.with_size(size)).await
     }
 
     async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {

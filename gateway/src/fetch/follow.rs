@@ -132,7 +132,7 @@ impl Follower {
                     downloads_for = Some(who);
                 }
                 FollowEvent::Data(piece) if is_receiving => {
-                    let most = intake.size().or(target.size).unwrap_or(limits::BLOB_MAX_BYTES);
+                    let most = intake.size().or(target.size).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES);
                     if intake.taken() + piece.len() as u64 > most {
                         fill.fail(FillError::TooLarge(most));
                         return Ok(());

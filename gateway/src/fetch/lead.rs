@@ -284,9 +284,11 @@ impl Leader {
     async fn upload(&self, fill: &Fill, object: Option<ObjectKey>) -> bool {
         let Some(object) = object else { return false };
         let Some(reader) = fill.spool().attach() else { return false };
-        let bytes = fill.stream(reader, 0..u64::MAX, ReadLimit::Parts);
+        reader.set_upload();
+        let size = fill.size().or(fill.target().size);
+        let bytes = fill.stream(reader, 0..u64::MAX, ReadLimit::Parts(size));
         let body = bytes.map(|item| item.map_err(FillError::into_body_error)).boxed();
-        self.recorder.upload(&object, PutBody::verified(body)).await
+        self.recorder.upload(&object, PutBody::verified(body).with_size(size)).await
     }
 
     async fn record(

@@ -109,8 +109,10 @@ pub const AUDIT_RECORDS_MAX: usize = 10_000;
 /// Largest manifest, cached or passed through. The spec asks registries to accept at least 4 MiB, and common registries refuse
 /// larger ones. Bounds the memory that a hostile upstream can occupy.
 pub const MANIFEST_MAX_BYTES: u64 = 4 * 1024 * 1024;
-/// Largest blob. Model and dataset images reach tens of GiB; 512 GiB bounds an endless body.
-pub const BLOB_MAX_BYTES: u64 = 512 * 1024 * 1024 * 1024;
+/// Largest blob: 5 TiB, the largest object of Google Cloud Storage and of most S3 services.
+pub const BLOB_MAX_BYTES: u64 = 5 << 40;
+/// Largest blob whose size neither the upstream nor a manifest states: 512 GiB. Bounds an endless body.
+pub const UNSIZED_BLOB_MAX_BYTES: u64 = 512 << 30;
 
 /// Longest request target that is parsed: a registry path has at most 255 + 128 characters and a few words, with `ns` and paging.
 pub const REQUEST_TARGET_MAX: usize = 4096;

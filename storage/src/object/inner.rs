@@ -19,9 +19,7 @@ use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::memory::ChecksumMemory;
 use crate::object::error::{advised, from_file_error, translate, without_object};
-
-/// Most parts of one upload (S3, GCS; Azure takes 50,000).
-const PARTS_MAX: u64 = 10_000;
+use crate::parts::BUCKET_PART_BYTES;
 
 /// Content of the marker: the version of the layout. A release must not write into a store whose layout it cannot read.
 pub(super) const MARKER_TEXT: &str = "roadstead-store 1\n";
@@ -29,7 +27,7 @@ pub(super) const MARKER_TEXT: &str = "roadstead-store 1\n";
 /// Settings of the tier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Size of each part of a multipart upload, in bytes.
+    /// Size of the smallest parts of a multipart upload, in bytes. Large bodies have [larger ones](crate::parts).
     pub part_bytes: usize,
     /// Most parts of one upload that are sent concurrently.
     pub parts_in_flight: usize,
@@ -57,13 +55,18 @@ impl Options {
         }
     }
 
-    /// For a cloud store. All parts but the last must have the same size and at least 5 MiB (S3, R2), and each costs a
-    /// request.
+    /// For a cloud store.
     pub fn cloud(upload_bytes: u64, checksum_bytes: u64) -> Self {
-        let part_bytes = 8 << 20;
-        // Parts have a fixed size (R2) and their number is limited. Larger objects are served without being stored.
-        let object_bytes = BLOB_MAX_BYTES.min(part_bytes as u64 * PARTS_MAX);
-        Self { part_bytes, parts_in_flight: 3, object_bytes, ..Self::local(upload_bytes, checksum_bytes) }
+        Self { part_bytes: BUCKET_PART_BYTES as usize, parts_in_flight: 3, ..Self::local(upload_bytes, checksum_bytes) }
+    }
+
+    fn upload_permits(&self) -> u32 {
+        (self.upload_bytes / (self.part_bytes as u64).max(1)).clamp(1, 1 << 20) as u32
+    }
+
+    /// The permits for a part of `bytes`. At most half of all, so that other uploads continue while its body stalls.
+    pub(super) fn permits_for(&self, bytes: usize) -> u32 {
+        bytes.div_ceil(self.part_bytes).min(self.upload_permits().div_ceil(2) as usize) as u32
     }
 }
 
@@ -81,7 +84,7 @@ pub(super) struct Inner {
     pub(super) checksum_keys: ChecksumKeys,
     pub(super) checksums: ChecksumMemory,
     pub(super) pool: Arc<Pool>,
-    /// One permit per part.
+    /// One permit per smallest part.
     pub(super) upload_budget: Arc<Semaphore>,
     pub(super) writers: Arc<Writers>,
 }
@@ -112,7 +115,6 @@ impl Inner {
         checksum_keys: ChecksumKeys,
         options: Options,
     ) -> Self {
-        let parts = options.upload_bytes / (options.part_bytes as u64).max(1);
         Self {
             store,
             uploads,
@@ -124,7 +126,7 @@ impl Inner {
             checksum_keys,
             checksums: ChecksumMemory::new(options.checksum_bytes),
             pool: Arc::default(),
-            upload_budget: Arc::new(Semaphore::new(usize::try_from(parts).unwrap_or(1).clamp(1, 1 << 20))),
+            upload_budget: Arc::new(Semaphore::new(options.upload_permits() as usize)),
             writers: Arc::default(),
         }
     }

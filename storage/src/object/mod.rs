@@ -15,7 +15,7 @@
 //! | `segments` | stores, lists and deletes files of the audit log, beside the objects |
 //! | `error` | which errors of the store mean missing, refused or unavailable |
 //! | `cloud_error` | error responses of cloud stores in one line, with advice for the operator |
-//! | `inner` | size of parts, largest object, layout version; whether a missing object or the whole store is gone |
+//! | `inner` | memory for parts, largest object, layout version; whether a missing object or the whole store is gone |
 //! | `tier` | [`ObjectTier`]: opens the store, and implements the trait with the above |
 
 mod blocks;

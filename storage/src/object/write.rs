@@ -33,6 +33,7 @@ use crate::error::{Operation, Rejection, StorageError, TaskAborted};
 use crate::key;
 use crate::object::error::{from_file_error, translate};
 use crate::object::inner::Inner;
+use crate::parts::part_at;
 use crate::staged::Staged;
 
 /// Smaller pieces are copied together. Otherwise a slow body would become a list of thousands of small slices, each of
@@ -40,7 +41,7 @@ use crate::staged::Staged;
 const SMALL_PIECE: usize = 64 * 1024;
 
 pub(super) async fn put(inner: &Arc<Inner>, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
-    let mut object = UncommittedObject::begin(inner, key).await;
+    let mut object = UncommittedObject::begin(inner, key, body.size()).await;
     let mut body = body.into_stream();
     loop {
         let written = match body.next().await {
@@ -97,6 +98,8 @@ struct UncommittedObject {
     inner: Arc<Inner>,
     /// Taken by the first of commit, discard and drop.
     work: Option<UploadWork>,
+    /// The stated size, if the number of parts is limited.
+    size: Option<u64>,
 }
 
 struct UploadWork {
@@ -113,7 +116,7 @@ struct Upload {
 }
 
 impl UncommittedObject {
-    async fn begin(inner: &Arc<Inner>, key: &ObjectKey) -> Self {
+    async fn begin(inner: &Arc<Inner>, key: &ObjectKey, size: Option<u64>) -> Self {
         let guard = inner.writers.lock(*key).await;
         let work = UploadWork {
             key: *key,
@@ -122,11 +125,11 @@ impl UncommittedObject {
             part: UploadPart::default(),
             upload: None,
         };
-        Self { inner: Arc::clone(inner), work: Some(work) }
+        Self { inner: Arc::clone(inner), work: Some(work), size: size.filter(|_| inner.local.is_none()) }
     }
 
     async fn write(&mut self, mut piece: Bytes) -> Result<(), StorageError> {
-        let Self { inner, work: Some(work) } = self else { return Ok(()) };
+        let Self { inner, work: Some(work), size } = self else { return Ok(()) };
         let limit = inner.options.object_bytes;
         if work.checksum_builder.size() + piece.len() as u64 > limit {
             let source = Rejection::TooLarge { limit };
@@ -134,15 +137,18 @@ impl UncommittedObject {
         }
         work.checksum_builder.update(&piece);
         while !piece.is_empty() {
+            let at = work.checksum_builder.size() - piece.len() as u64;
+            let part = part_at(inner.options.part_bytes as u64, *size, at);
             // A full part is sent only when another byte has arrived: until then the body may still fit in one `put`.
-            if work.part.len == inner.options.part_bytes {
+            if at == part.start && at > 0 {
                 work.send_part(inner).await?;
             }
             // The first bytes need no memory worth counting. While their writer waits for more, others can write.
             if work.part.permit.is_none() && work.part.len + piece.len() > UNCOUNTED_BYTES {
-                work.part.permit = Arc::clone(&inner.upload_budget).acquire_owned().await.ok();
+                let permits = inner.options.permits_for((part.end - part.start) as usize);
+                work.part.permit = Arc::clone(&inner.upload_budget).acquire_many_owned(permits).await.ok();
             }
-            let free = inner.options.part_bytes - work.part.len;
+            let free = (part.end - at) as usize;
             work.part.push(piece.split_to(free.min(piece.len())));
         }
         Ok(())

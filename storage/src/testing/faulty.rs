@@ -345,6 +345,9 @@ impl MultipartStore for FaultyStore {
 
     async fn put_part(&self, path: &Path, id: &MultipartId, part_idx: usize, data: PutPayload) -> Result<PartId> {
         let fault = self.faults.before(Op::Part, path).await?;
+        if part_idx >= 10_000 {
+            return Err(Error::Generic { store: "faulty", source: "an upload has at most 10,000 parts".into() });
+        }
         after(fault, self.uploads().store.put_part(path, id, part_idx, data).await)
     }
 

@@ -7,6 +7,7 @@ mod cloud;
 mod conformance;
 mod crash;
 mod damage;
+mod large_objects;
 mod late_bucket;
 mod leftovers;
 mod metrics;

@@ -116,14 +116,6 @@ pub(super) struct Fill {
     readers: Mutex<AdmittedReaders>,
 }
 
-/// Size of the parts in which cloud stores are written.
-const PART_BYTES: u64 = 8 * 1024 * 1024;
-
-/// How much of a body can be uploaded before its end. A part is sent only when another byte has arrived.
-fn whole_parts(received: u64) -> u64 {
-    if received > PART_BYTES { (received - 1) / PART_BYTES * PART_BYTES + 1 } else { 0 }
-}
-
 impl Fill {
     pub(super) fn new(target: BlobTarget, generation: CacheGeneration, spool: Spool, priority: FillPriority) -> Self {
         let progress = FillProgress { state: FillState::Pending, received: 0, released: 0 };
@@ -358,8 +350,8 @@ impl Fill {
                 let may_end = matches!(current.state, FillState::Verified { .. });
                 let end = match limit {
                     ReadLimit::Received => current.received,
-                    ReadLimit::Parts if may_end || reader.borrow().is_unbacked() => current.received,
-                    ReadLimit::Parts => whole_parts(current.received),
+                    ReadLimit::Parts(_) if may_end || reader.borrow().is_unbacked() => current.received,
+                    ReadLimit::Parts(size) => current.whole_parts(size),
                     ReadLimit::Released(promised) => current.released_under(promised)?,
                 };
                 if range.start < end {

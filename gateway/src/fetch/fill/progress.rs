@@ -2,6 +2,7 @@
 
 use roadstead_proto::domain::entry::BlobLocation;
 use roadstead_proto::domain::limits;
+use roadstead_storage::parts::{BUCKET_PART_BYTES, part_at};
 
 use super::error::FillError;
 use crate::metadata_cache::AccessibleContent;
@@ -43,8 +44,8 @@ pub(in crate::fetch) enum ReadLimit {
     /// All received bytes: for other gateways.
     Received,
     /// Whole parts as they are complete: for storage, which commits only after verification. An upload keeps memory for each part,
-    /// and must not keep it while the upstream is slow.
-    Parts,
+    /// and must not keep it while the upstream is slow. Holds the size that the upload was given.
+    Parts(Option<u64>),
 }
 
 #[derive(Debug, Clone)]
@@ -68,6 +69,14 @@ impl FillState {
 }
 
 impl FillProgress {
+    /// How much of a body can be uploaded before its end. A part is sent only when another byte has arrived.
+    pub(super) fn whole_parts(&self, size: Option<u64>) -> u64 {
+        match part_at(BUCKET_PART_BYTES, size, self.received.saturating_sub(1)).start {
+            0 => 0,
+            start => start + 1,
+        }
+    }
+
     /// Bytes that may be released to a client that was promised a size (by a manifest, if the upstream states none).
     /// Fails if the body has another size. The end is released only when the size is known.
     pub(super) fn released_under(&self, promised: Option<u64>) -> Result<u64, FillError> {
@@ -108,6 +117,21 @@ mod tests {
             [(stored, Some(7)), (FillState::Pending, None), (FillState::Receiving { size: None }, None)]
         {
             assert_eq!(state.size(), size, "{state:?}");
+        }
+    }
+
+    #[test]
+    fn an_upload_begins_a_part_only_when_all_of_it_has_arrived() {
+        const MIB: u64 = 1 << 20;
+        for (size, received, expected) in [
+            (None, 8 * MIB, 0),
+            (None, 20 * MIB, 16 * MIB + 1),
+            (None, 8015 * MIB, 8000 * MIB + 1),
+            (Some(640_000 * MIB), 64 * MIB, 0),
+            (Some(640_000 * MIB), 100 * MIB, 64 * MIB + 1),
+        ] {
+            let progress = FillProgress { state: FillState::Receiving { size }, received, released: 0 };
+            assert_eq!(progress.whole_parts(size), expected, "{received} of {size:?}");
         }
     }
 

@@ -279,6 +279,11 @@ impl SpoolReader {
         self.spool.state().unbacked
     }
 
+    /// Notes that this reader uploads the body to the store.
+    pub fn set_upload(&self) {
+        self.spool.state().readers.entry(self.id).and_modify(|reader| reader.is_upload = true);
+    }
+
     /// Notes that no bytes before `offset` will be read.
     pub fn skip_to(&self, offset: u64) {
         self.stand_at(&mut self.spool.state(), offset);

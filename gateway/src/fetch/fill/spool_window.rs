@@ -49,6 +49,7 @@ pub(super) struct ReaderPosition {
     pub(super) position: u64,
     /// Total time that the writer has waited for this reader.
     pub(super) cost: Duration,
+    pub(super) is_upload: bool,
 }
 
 impl SpoolState {
@@ -105,11 +106,14 @@ impl SpoolState {
         self.len.saturating_sub(stand.position) >= self.window()
     }
 
-    /// Adds the writer's waiting time to every reader that is behind.
+    /// Adds the writer's waiting time to every reader that is behind. The upload of a body that has outgrown the disk may set the
+    /// pace once it has read the files: otherwise such a body would never be stored in a bucket that is slower than a client.
     pub(super) fn charge(&mut self, waited: Duration) {
-        let (len, window) = (self.len, self.window());
+        let (len, window, in_file) = (self.len, self.window(), self.in_file);
         for stand in self.readers.values_mut().filter(|stand| len.saturating_sub(stand.position) >= window) {
-            stand.cost += waited;
+            if !(stand.is_upload && in_file > 0 && stand.position >= in_file) {
+                stand.cost += waited;
+            }
         }
     }
 
@@ -129,5 +133,28 @@ impl SpoolState {
         self.memory.truncate((KEPT_BYTES / SHARE_BYTES) as usize);
         self.memory_bytes = self.memory.len() as u64 * SHARE_BYTES;
         self.trim();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_upload_of_a_body_that_has_outgrown_the_disk_sets_the_pace() {
+        const LEN: u64 = 100 << 30;
+        let stays = |in_file, position, is_upload| {
+            let slow = ReaderPosition { position, is_upload, ..ReaderPosition::default() };
+            let readers =
+                HashMap::from([(1, slow), (2, ReaderPosition { position: LEN, ..ReaderPosition::default() })]);
+            let mut state = SpoolState { len: LEN, in_file, unbacked: true, readers, ..SpoolState::default() };
+            state.charge(Duration::from_secs(3600));
+            state.leave_behind(Duration::from_secs(30), false);
+            state.readers.contains_key(&1)
+        };
+        assert!(stays(LEN / 10, LEN - WINDOW_BYTES, true));
+        assert!(!stays(LEN / 10, LEN - WINDOW_BYTES, false), "a slow client");
+        assert!(!stays(LEN / 10, 0, true), "clients would get nothing until it has read the files");
+        assert!(!stays(0, LEN - WINDOW_BYTES, true), "the disk was full before");
     }
 }

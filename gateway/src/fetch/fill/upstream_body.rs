@@ -109,7 +109,7 @@ impl UpstreamDownload<'_> {
         let (size, stated) = (intake.size(), self.fill.target().size);
         // An upstream that ignores ranges sends these bytes again.
         let mut skip = intake.taken().saturating_sub(body.offset);
-        let most = size.or(stated).unwrap_or(limits::BLOB_MAX_BYTES);
+        let most = size.or(stated).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES).min(limits::BLOB_MAX_BYTES);
         loop {
             let next = match poll_immediate(body.body.next()).await {
                 Some(next) => next,
