@@ -12,9 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use crate::clock::GatewayClock;
-use crate::lease::Session;
-use crate::meta::configuration_watch::Snapshots;
+use crate::clock_check::ClockCheck;
 
 /// How often the clock is read.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -24,25 +22,26 @@ const HOUR_MILLISECONDS: u64 = 3600 * 1000;
 const STEP_PAUSE: Duration = Duration::from_millis(50);
 
 /// Works until `stop`, whenever this gateway has the oldest session of the cluster.
-pub async fn run(
-    meta: Arc<dyn MetaStore>,
-    session: Arc<Session>,
-    snapshots: Arc<Snapshots>,
-    clock: Arc<GatewayClock>,
-    stop: CancellationToken,
-) {
+pub async fn run(meta: Arc<dyn MetaStore>, clock_check: Arc<ClockCheck>, stop: CancellationToken) {
+    let ClockCheck { clock, session, snapshots, .. } = &*clock_check;
     let work = async {
         let mut completed_for = None;
         loop {
             sleep(CHECK_EVERY).await;
+            if session.is_unavailable() || !session.has_oldest_session(&session.fleet().gateways) {
+                continue;
+            }
+            let (now, snapshot) = (clock.now(), snapshots.current());
+            // Tokens also expire while there are no pulls, whose responses would confirm the time.
+            if clock.confirmed().is_none()
+                && snapshot.tokens.all().any(|token| token.expires_at.is_some_and(|at| at < now))
+            {
+                clock_check.confirmed().await;
+            }
             let confirmed = clock.confirmed().unwrap_or_default();
             // A change of the configuration may have deleted a registry.
-            let state =
-                Some(([clock.now(), confirmed].map(|time| time.0 / HOUR_MILLISECONDS), snapshots.current().revision));
-            if completed_for == state
-                || session.is_unavailable()
-                || !session.has_oldest_session(&session.fleet().gateways)
-            {
+            let state = Some(([now, confirmed].map(|time| time.0 / HOUR_MILLISECONDS), snapshot.revision));
+            if completed_for == state {
                 continue;
             }
             match sweep(&*meta, confirmed).await {

@@ -131,5 +131,11 @@ async fn a_renewed_authority_of_a_bucket_is_used_without_a_restart() {
     assert!(file.reload().is_err(), "an incomplete file is not used");
     world.write("ca.pem", &authority.pem());
     assert!(file.reload().unwrap());
-    assert!(!is_distrusted().await);
+    // The failures have opened the circuit breaker, until its next probe.
+    let trusted = async {
+        while is_distrusted().await {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(crate::process::TIMEOUT, trusted).await.expect("the new authority is trusted");
 }

@@ -201,9 +201,11 @@ impl Gateway {
         spawn(Box::pin(Arc::clone(&self.services.recorder).run(stop.clone())));
         let (meta, snapshots) = (Arc::clone(&self.services.meta), Arc::clone(&self.services.snapshots));
         spawn(Box::pin(startup_tasks::run(meta, snapshots, Arc::clone(&self.services.keyring), stop.clone())));
-        let (meta, session) = (Arc::clone(&self.services.meta), Arc::clone(&self.services.session));
-        let (snapshots, clock) = (Arc::clone(&self.services.snapshots), Arc::clone(&self.services.clock_check.clock));
-        spawn(Box::pin(sweep::run(meta, session, snapshots, clock, stop.clone())));
+        spawn(Box::pin(sweep::run(
+            Arc::clone(&self.services.meta),
+            Arc::clone(&self.services.clock_check),
+            stop.clone(),
+        )));
         let (expiries, snapshots) = (self.services.expiries.clone(), Arc::clone(&self.services.snapshots));
         spawn(Box::pin(expiry_watch::run(expiries, snapshots, Arc::clone(&self.services.clock), stop.clone())));
         spawn(Box::pin(Arc::clone(&self.services.clock_check).run(stop.clone())));
