@@ -269,7 +269,8 @@ impl CircuitBreaker {
         let admits_others = admits_others && self.applied_until <= now;
         self.state = BreakerState::Open { pause, probing: false, admits_others };
         self.generation += 1;
-        self.openings += 1;
+        // The next probe may come at once, so its pause must not be longer.
+        self.openings += u32::from(!admits_others);
     }
 }
 

@@ -14,8 +14,8 @@ fn every_invariant_holds_in_a_short_run() {
 
 #[test]
 fn the_promises_of_the_documentation_are_kept() {
-    // The single seeds have found defects with copies that another registry had fetched.
-    for seeds in ["0..8", "159..160", "391..392", "758..759"] {
+    // The single seeds have found defects with copies that another registry had fetched, and with circuit breakers.
+    for seeds in ["0..8", "159..160", "376..377", "391..392", "758..759"] {
         let arguments = ["--scenarios", "promises", "--seeds", seeds];
         let output = Command::new(env!("CARGO_BIN_EXE_roadstead-sim")).args(arguments).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));

@@ -57,7 +57,10 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         quote: "A request for which a stale copy exists waits at most two seconds for the upstream lookup. … it is four seconds",
         check: |case| {
             only_if(case.is_for_tag() && case.answer.cache_status.contains("ttl="))?;
-            Some(case.answer.ended - case.answer.began <= 4.0 + case.tolerance)
+            let waited = case.answer.ended - case.answer.began;
+            // A younger copy did not exist when the request arrived: another gateway has fetched it meanwhile.
+            only_if(case.answer.age.is_none_or(|age| age >= waited.floor()))?;
+            Some(waited <= 4.0 + case.tolerance)
         },
     },
 ];
