@@ -4,13 +4,14 @@
 //! |---|---|
 //! | how long a pause lasts | the monotonic clock |
 //! | what time it is | the clock of this machine, unless most nodes and gateways agree on another time |
-//! | whether something is old enough to be deleted | the same, as far as an upstream or the bucket confirms it |
+//! | whether something is old enough to be deleted | the same, as far as most upstreams and the bucket confirm it |
 //!
 //! Upstreams never set the time, because any maintainer can add one. They can only delay a deletion. [`crate::clock_check`] reports
 //! wrong clocks, and repairs the times that they have left.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use roadstead_proto::clock::{Clock, ClockReading};
@@ -18,6 +19,14 @@ use roadstead_proto::domain::time::{CLOCK_TOLERANCE, Monotonic, SERVER_CLOCK_TOL
 
 /// Most servers whose last reading is kept.
 const SERVERS_MAX: usize = 16;
+/// A reading does not count if it is this much older than the newest one: that clock may have been set since.
+const VOTES_WITHIN: Duration = Duration::from_secs(600);
+
+struct ServerReading {
+    reading: ClockReading,
+    /// Whether the operator has chosen the server. Others count only until such a one has answered.
+    is_trusted: bool,
+}
 
 /// See the module documentation.
 pub struct GatewayClock {
@@ -25,7 +34,7 @@ pub struct GatewayClock {
     /// The time of the cluster, while the clock of this machine differs from it.
     cluster: ArcSwapOption<ClockReading>,
     /// By the name of the server.
-    servers: Mutex<BTreeMap<String, ClockReading>>,
+    servers: Mutex<BTreeMap<String, ServerReading>>,
 }
 
 impl std::fmt::Debug for GatewayClock {
@@ -52,40 +61,50 @@ impl GatewayClock {
         self.cluster.store((!agrees).then(|| Arc::new(ClockReading { shown, at })));
     }
 
-    fn servers(&self) -> MutexGuard<'_, BTreeMap<String, ClockReading>> {
+    fn servers(&self) -> MutexGuard<'_, BTreeMap<String, ServerReading>> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the time that an upstream or the bucket has just sent.
-    pub fn record(&self, server: &str, shown: Timestamp) {
-        let (now, at, mut servers) = (self.now(), self.monotonic(), self.servers());
-        servers.insert(server.to_owned(), ClockReading { shown, at });
-        // The reading that differs most is dropped, so that many servers with a wrong time displace none with the right one.
+    /// Records the time that a server has just sent. `is_trusted`: it is the bucket, or an upstream of the first group.
+    pub fn record(&self, server: &str, shown: Timestamp, is_trusted: bool) {
+        let (at, mut servers) = (self.monotonic(), self.servers());
+        let was_trusted = servers.get(server).is_some_and(|known| known.is_trusted);
+        servers.insert(
+            server.to_owned(),
+            ServerReading { reading: ClockReading { shown, at }, is_trusted: is_trusted || was_trusted },
+        );
         if servers.len() > SERVERS_MAX
-            && let Some((farthest, _)) = servers.iter().max_by_key(|(_, reading)| reading.continued(at).distance(now))
+            && let Some((oldest, _)) = servers.iter().min_by_key(|(_, known)| (known.is_trusted, known.reading.at))
         {
-            let farthest = farthest.clone();
-            servers.remove(&farthest);
+            let oldest = oldest.clone();
+            servers.remove(&oldest);
         }
     }
 
-    /// The server whose clock is nearest to this one, and its time. `None` until a server has answered.
-    pub fn nearest_server(&self) -> Option<(String, Timestamp)> {
+    /// The server in the middle of those that have answered last, and its time. Of two, the one that is nearer to this clock. `None`
+    /// until a server has answered.
+    pub fn median_server(&self) -> Option<(String, Timestamp)> {
         let (now, at, servers) = (self.now(), self.monotonic(), self.servers());
-        let times = servers.iter().map(|(server, reading)| (server, reading.continued(at)));
-        times.min_by_key(|(_, time)| time.distance(now)).map(|(server, time)| (server.clone(), time))
+        let (is_trusted, newest) = servers.values().map(|known| (known.is_trusted, known.reading.at)).max()?;
+        let votes =
+            |known: &ServerReading| known.is_trusted == is_trusted && newest.since(known.reading.at) <= VOTES_WITHIN;
+        let voters = servers.iter().filter(|(_, known)| votes(known));
+        let mut times: Vec<_> = voters.map(|(server, known)| (known.reading.continued(at), server)).collect();
+        times.sort_unstable();
+        let middle = [times[(times.len() - 1) / 2], times[times.len() / 2]];
+        middle.into_iter().min_by_key(|(time, _)| time.distance(now)).map(|(time, server)| (server.clone(), time))
     }
 
-    /// The current time, if a server agrees with it.
+    /// The current time, if the servers agree with it.
     pub fn confirmed_now(&self) -> Option<Timestamp> {
         let now = self.now();
-        self.nearest_server().filter(|(_, time)| time.distance(now) <= SERVER_CLOCK_TOLERANCE).map(|_| now)
+        self.median_server().filter(|(_, time)| time.distance(now) <= SERVER_CLOCK_TOLERANCE).map(|_| now)
     }
 
-    /// The latest time that has passed by this clock and by that of a server. Ages count up to it when something is deleted.
+    /// The latest time that has passed by this clock and by those of the servers. Ages count up to it when something is deleted.
     pub fn confirmed(&self) -> Option<Timestamp> {
         let now = self.now();
-        let (_, time) = self.nearest_server()?;
+        let (_, time) = self.median_server()?;
         Some(if now.since(time) <= SERVER_CLOCK_TOLERANCE { now } else { time })
     }
 }
@@ -102,8 +121,6 @@ impl Clock for GatewayClock {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use roadstead_proto::clock::ManualClock;
 
     use super::*;
@@ -142,7 +159,7 @@ mod tests {
     fn a_time_is_confirmed_as_far_as_a_server_has_it() {
         let (system, clock) = clocks();
         assert_eq!((clock.confirmed(), clock.confirmed_now()), (None, None));
-        clock.record("hub", NOW);
+        clock.record("hub", NOW, true);
         system.advance(HOUR);
         let right = system.right_time();
         assert_eq!((clock.confirmed(), clock.confirmed_now()), (Some(right), Some(right)));
@@ -153,10 +170,21 @@ mod tests {
     }
 
     #[test]
-    fn servers_with_a_wrong_time_do_not_outvote_one_with_the_right_time() {
+    fn the_servers_of_other_groups_do_not_outvote_those_of_the_operator() {
         let (_, clock) = clocks();
-        clock.record("hub", NOW);
-        (0..1000).for_each(|number| clock.record(&number.to_string(), Timestamp(0)));
+        clock.record("hub", NOW, true);
+        (0..1000).for_each(|number| clock.record(&number.to_string(), Timestamp(0), false));
         assert_eq!((clock.confirmed_now(), clock.servers().len()), (Some(NOW), SERVERS_MAX));
+    }
+
+    #[test]
+    fn one_server_with_the_same_wrong_clock_confirms_nothing_against_two_others() {
+        let (system, clock) = clocks();
+        system.set(NOW.after(HOUR));
+        clock.record("local", system.now(), true);
+        clock.record("hub", NOW, true);
+        assert_eq!(clock.confirmed(), Some(system.now()), "either may be the wrong one");
+        clock.record("quay", NOW, true);
+        assert_eq!(clock.confirmed(), Some(NOW));
     }
 }

@@ -50,16 +50,16 @@ impl std::fmt::Debug for ClockCheck {
 }
 
 impl ClockCheck {
-    /// The clocks in the cluster that differ from the others, and the nearest server if none agrees with this gateway.
+    /// The clocks in the cluster that differ from the others, and that of this gateway if the servers do not agree with it.
     pub fn wrong_clocks(&self) -> Vec<WrongClock> {
         let mut wrong = self.session.fleet().wrong_clocks.clone();
-        if let Some((server, time)) = self.clock.nearest_server().filter(|_| self.clock.confirmed_now().is_none()) {
+        if let Some((server, time)) = self.clock.median_server().filter(|_| self.clock.confirmed_now().is_none()) {
             wrong.push(WrongClock::new(format!("this gateway, compared with {server},"), self.clock.now(), time));
         }
         wrong
     }
 
-    /// The time up to which ages count when something is deleted. If no server agrees with this gateway, some are asked first.
+    /// The time up to which ages count when something is deleted. Unless the servers agree with this gateway, some are asked first.
     pub async fn confirmed(&self) -> Option<Timestamp> {
         let mut asked_at = self.asked_at.lock().await;
         if self.clock.confirmed_now().is_none() && asked_at.is_none_or(|at| at.elapsed() >= ASK_EVERY) {
@@ -71,16 +71,16 @@ impl ClockCheck {
 
     async fn ask_servers(&self) {
         if let Ok(Ok(Some(time))) = tokio::time::timeout(STORE_TIMEOUT, self.store.time()).await {
-            self.clock.record("the bucket", time);
+            self.clock.record("the bucket", time, true);
         }
         let snapshot = self.snapshots.current();
         let mut upstreams: Vec<_> = snapshot.registries.values().flat_map(|registry| &registry.upstreams).collect();
         upstreams.sort_by_key(|view| view.upstream.id);
         upstreams.dedup_by_key(|view| view.upstream.id);
-        for view in upstreams.into_iter().take(ASKED_UPSTREAMS_MAX) {
-            if self.clock.confirmed_now().is_none() {
-                connection_test::ask_for_time(&self.client, view).await;
-            }
+        if self.clock.confirmed_now().is_none() {
+            let asked = upstreams.into_iter().take(ASKED_UPSTREAMS_MAX);
+            let requests: Vec<_> = asked.map(|view| connection_test::ask_for_time(&self.client, view)).collect();
+            futures::future::join_all(requests).await;
         }
     }
 

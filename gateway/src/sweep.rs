@@ -8,7 +8,7 @@ use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::meta::{MetaError, MetaStore};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
@@ -18,6 +18,8 @@ use crate::clock_check::ClockCheck;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A sweep is proposed once in each hour, not once a day, because the day of the nodes may begin later than that of this gateway.
 const HOUR_MILLISECONDS: u64 = 3600 * 1000;
+/// How long after its start a gateway waits for the response of an upstream, before it asks for the time.
+const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// Pause between two steps, so that other commands come first. Ten million rows take a quarter of an hour.
 const STEP_PAUSE: Duration = Duration::from_millis(50);
 
@@ -25,17 +27,16 @@ const STEP_PAUSE: Duration = Duration::from_millis(50);
 pub async fn run(meta: Arc<dyn MetaStore>, clock_check: Arc<ClockCheck>, stop: CancellationToken) {
     let ClockCheck { clock, session, snapshots, .. } = &*clock_check;
     let work = async {
-        let mut completed_for = None;
+        let (mut completed_for, started) = (None, Instant::now());
         loop {
             sleep(CHECK_EVERY).await;
             if session.is_unavailable() || !session.has_oldest_session(&session.fleet().gateways) {
                 continue;
             }
             let (now, snapshot) = (clock.now(), snapshots.current());
-            // Tokens also expire while there are no pulls, whose responses would confirm the time.
-            if clock.confirmed().is_none()
-                && snapshot.tokens.all().any(|token| token.expires_at.is_some_and(|at| at < now))
-            {
+            // Tokens and audit records also expire while this gateway has no pulls, whose responses would confirm the time.
+            let has_expired = || snapshot.tokens.all().any(|token| token.expires_at.is_some_and(|at| at < now));
+            if clock.confirmed().is_none() && (started.elapsed() >= IDLE_MAX || has_expired()) {
                 clock_check.confirmed().await;
             }
             let confirmed = clock.confirmed().unwrap_or_default();

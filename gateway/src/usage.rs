@@ -9,7 +9,7 @@ use roadstead_proto::domain::entry::{EntryRef, Touch};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::TokenUse;
 use roadstead_proto::domain::registry::{GroupId, RegionId, TokenId};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use roadstead_proto::meta::MetaStore;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +21,7 @@ use crate::hashing::SeededHasher;
 /// Distinct entries between two sends. Counts are sent early when there are more.
 const TOUCH_BATCH_MAX: usize = 10_000;
 
-type UsageCounts = HashMap<(GroupId, EntryRef), (u64, Timestamp), SeededHasher>;
+type UsageCounts = HashMap<(GroupId, EntryRef), (u64, Monotonic), SeededHasher>;
 
 /// Downloads since the last send.
 pub struct UsageLog {
@@ -60,7 +60,7 @@ impl UsageLog {
     }
 
     fn count(&self, key: (GroupId, EntryRef), additional: u64) {
-        let now = self.clock.now();
+        let now = self.clock.monotonic();
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((downloads, at)) = counts.get_mut(&key) {
             *downloads += additional;
@@ -120,13 +120,14 @@ impl UsageLog {
         if batch.is_empty() {
             return;
         }
+        let (now, monotonic) = (self.clock.now(), self.clock.monotonic());
         let touches = batch
             .iter()
-            .map(|((group, entry), &(downloads, downloaded_at))| Touch {
+            .map(|((group, entry), &(downloads, at))| Touch {
                 entry: entry.clone(),
                 group: Some(*group),
                 downloads,
-                downloaded_at,
+                downloaded_at: now.before(monotonic.since(at)),
             })
             .collect();
         if let Err(error) = meta.propose(Command::RecordUsage { region: Some(self.region.clone()), touches }).await {

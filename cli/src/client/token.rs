@@ -1,8 +1,8 @@
 //! `roadstead token`.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use reqwest::Method;
@@ -102,6 +102,13 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientEr
     // Opened first, so that the token stays if the file cannot be written. It is written in place, which keeps its owner.
     let open = |path: &Path| {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
+        // The group keeps its access: the service may read the file as a member of it.
+        let file = file.and_then(|file| match file.metadata()? {
+            found if found.is_file() && found.mode() & 0o007 != 0 => {
+                file.set_permissions(Permissions::from_mode(found.mode() & 0o770)).map(|()| file)
+            }
+            _ => Ok(file),
+        });
         file.map_err(|source| ClientError::TokenFile { path: path.to_owned(), source })
     };
     let file = out.map(open).transpose()?;

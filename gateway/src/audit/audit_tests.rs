@@ -113,7 +113,7 @@ async fn fixture_with(
         clock: Arc::new(crate::clock::GatewayClock::new(Arc::clone(&clock) as Arc<_>)),
         metrics,
     };
-    retention.clock.record("an upstream", NOON);
+    retention.clock.record("an upstream", NOON, true);
     Fixture { log, tasks, reader, retention, clock, meta, store, segments, telemetry, dir }
 }
 

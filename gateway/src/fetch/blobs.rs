@@ -306,7 +306,9 @@ impl Blobs {
 
     /// Opens the bytes of `range`, from this source only. The error is the object that cannot be read.
     pub(super) async fn read(&self, source: BlobSource, range: Range<u64>) -> Result<BlobBytes, ObjectKey> {
+        let began = tokio::time::Instant::now();
         match source.origin {
+            ByteOrigin::Stored(location, _) if self.metadata.failures.is_silent(&location.key) => Err(location.key),
             ByteOrigin::Fill(fill, reader, promised) => Ok(fill
                 .stream(reader, range, ReadLimit::Released(promised))
                 .map(|item| item.map_err(BodyFailure::from))
@@ -317,6 +319,7 @@ impl Blobs {
                     let cause = &error as &dyn std::error::Error;
                     warn!(object = %location.key, error = cause, "a recorded object cannot be read");
                     mark_unreadable(&self.metadata, location.key, &error);
+                    self.metadata.failures.read_failed(location.key, began.elapsed());
                     Err(location.key)
                 }
             },

@@ -162,6 +162,10 @@ impl Manifests {
 
     async fn load_stored(&self, digest: &Digest, known: &AccessibleContent) -> Option<Bytes> {
         let location = known.location.filter(|location| location.size <= limits::MANIFEST_MAX_BYTES)?;
+        if self.metadata.failures.is_silent(&location.key) {
+            return None;
+        }
+        let began = Instant::now();
         let read = async {
             let whole = self.store.get(&location.key, location.size, 0..location.size).await?;
             let gather = |mut all: BytesMut, piece: Bytes| async move {
@@ -176,6 +180,7 @@ impl Manifests {
             // An outage says nothing about the object.
             Err(error) if !error.is_loss() => {
                 warn!(object = %location.key, %error, "a recorded manifest cannot be read");
+                self.metadata.failures.read_failed(location.key, began.elapsed());
                 return None;
             }
             Err(error) => error.to_string(),

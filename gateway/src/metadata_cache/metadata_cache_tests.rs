@@ -1,6 +1,7 @@
 //! Tests what the metadata cache keeps, and for how long.
 
 use roadstead_proto::clock::ManualClock;
+use roadstead_proto::domain::epoch::FencingToken;
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings};
@@ -28,6 +29,19 @@ fn view() -> UpstreamView {
         updated_at: NOW,
     };
     UpstreamView { guest: None, source: upstream.source(), upstream, sign_in: UpstreamCredentials::Anonymous }
+}
+
+#[test]
+fn an_object_whose_read_has_timed_out_is_not_read_for_a_while() {
+    let clock = Arc::new(ManualClock::at(NOW));
+    let failures = RecentFailures::new(Arc::clone(&clock) as _);
+    let object = ObjectKey { digest: Digest::sha256(b"a"), token: FencingToken(1) };
+    for (seconds, is_silent) in [(0, false), (5, true)] {
+        failures.read_failed(object, std::time::Duration::from_secs(seconds));
+        assert_eq!(failures.is_silent(&object), is_silent, "after {seconds} s");
+    }
+    clock.advance(std::time::Duration::from_secs(15));
+    assert!(!failures.is_silent(&object));
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! Recent responses of upstreams without content: "not here" and faults.
+//! Recent responses of upstreams without content: "not here" and faults. Also objects that the store has not answered.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::entry::{ContentKind, EntryRef};
+use roadstead_proto::domain::entry::{ContentKind, EntryRef, ObjectKey};
 use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
@@ -25,6 +25,11 @@ const FAILED_DOWNLOAD_TTL: Duration = Duration::from_secs(10 * 60);
 const DELETION_REPORTED_FOR: Duration = Duration::from_secs(5);
 /// Most repositories with deleted images in one report.
 const REPORTED_DELETIONS_MAX: usize = 16;
+
+/// A read of the store that fails after this time has timed out.
+const SILENCE: Duration = Duration::from_secs(4);
+/// How long such an object is not read again: longer than a pull takes to get it from the upstream.
+const SILENT_OBJECT_TTL: Duration = Duration::from_secs(15);
 
 /// A request for a manifest or blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -54,6 +59,7 @@ pub struct RecentFailures {
     /// Whether there are any. Nearly always false, so that warm pulls need no lookup.
     has_deleted_images: AtomicBool,
     downloads: Remembered<EntryRef, Monotonic>,
+    silent_objects: Remembered<ObjectKey, ()>,
     clock: Arc<dyn Clock>,
 }
 
@@ -69,6 +75,7 @@ impl RecentFailures {
             deleted_images: Cache::new(limits::TOKENS_IN_MEMORY),
             reported: Mutex::default(),
             has_deleted_images: AtomicBool::new(false),
+            silent_objects: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             downloads: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             clock,
         }
@@ -83,6 +90,19 @@ impl RecentFailures {
     /// Remembers that the download of a blob has failed.
     pub fn download_failed(&self, blob: EntryRef) {
         self.downloads.insert(blob, self.clock.monotonic(), FAILED_DOWNLOAD_TTL);
+    }
+
+    /// Notes that a read of an object has failed after this time. The store may answer all other requests, so that its circuit breaker
+    /// stays closed.
+    pub fn read_failed(&self, object: ObjectKey, took: Duration) {
+        if took >= SILENCE {
+            self.silent_objects.insert(object, (), SILENT_OBJECT_TTL);
+        }
+    }
+
+    /// Whether a read of this object has just timed out.
+    pub fn is_silent(&self, object: &ObjectKey) -> bool {
+        self.silent_objects.get(object).is_some()
     }
 
     /// When the download of a blob last failed, if that was recently.

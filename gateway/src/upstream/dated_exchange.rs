@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use http::header::DATE;
+use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::upstream::UpstreamUrl;
 
 use super::classify::date;
@@ -22,9 +23,10 @@ impl HttpExchange for DatedExchange {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         // Redirects lead to caches, which may repeat an old date.
         let server = request.referred_by.is_none().then(|| request.url.authority().to_owned());
+        let is_trusted = request.group == Some(GroupId(1));
         let response = self.inner.send(request).await?;
         if let Some((server, time)) = server.zip(date(&response.headers, &DATE)) {
-            self.clock.record(&server, time);
+            self.clock.record(&server, time, is_trusted);
         }
         Ok(response)
     }

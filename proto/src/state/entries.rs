@@ -397,7 +397,10 @@ pub(super) fn record_usage(
     touches: &[Touch],
 ) -> Result<Outcome, ApplyError> {
     let mut rows_left = limits::LAST_USED_ROWS_PER_REPORT;
+    // By a clock that is behind, these uses would look old.
+    let earliest = if context.is_clock_behind()? { context.counters.now } else { Timestamp(0) };
     for touch in touches {
+        let touch = &Touch { downloaded_at: touch.downloaded_at.max(earliest), ..touch.clone() };
         // Reports of earlier gateways, which name no group, are applied as members of their version do.
         if touch.group.is_some() && !is_cached_or_fetched(context, region, &touch.entry)? {
             continue;

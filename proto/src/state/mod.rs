@@ -75,7 +75,7 @@ use crate::domain::outcome::{Applied, Change, Changed, Outcome};
 use crate::domain::refusal::Refusal;
 use crate::domain::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
 use crate::domain::row::Counters;
-use crate::domain::time::Timestamp;
+use crate::domain::time::{CLOCK_TOLERANCE, Timestamp};
 use crate::domain::upstream::Upstream;
 use crate::state::table::id_key;
 use rows::{RowsError, RowsMut, load, store};
@@ -96,6 +96,12 @@ struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Whether the clock of the leader is behind the time of the metadata: it is wrong, or another one was. False until the first
+    /// sweep, because nodes of the previous version must write the same rows.
+    fn is_clock_behind(&self) -> Result<bool, RowsError> {
+        Ok(self.counters.now.since(self.proposed_at) > CLOCK_TOLERANCE && sweep::has_run(self)?)
+    }
+
     /// Records a change of the configuration at this revision.
     fn configuration_changed(&mut self) {
         self.counters.configuration = self.revision;

@@ -27,7 +27,8 @@ pub(super) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
         hash: create.hash,
         group: create.group,
         role: create.role,
-        created_at: context.counters.now,
+        // Its expiry was computed from that clock.
+        created_at: if context.is_clock_behind()? { context.proposed_at } else { context.counters.now },
         expires_at: create.expires_at,
     };
     quota::check(context, None, None, &token)?;

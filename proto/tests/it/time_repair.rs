@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use roadstead_proto::domain::cleanup::CleanupSettings;
-use roadstead_proto::domain::command::{Command, PutToken};
+use roadstead_proto::domain::command::{Command, CreateToken, PutToken};
 use roadstead_proto::domain::daily::{AccountName, DailyUse, Day, PullSubject, UseCounts};
-use roadstead_proto::domain::entry::{ContentKind, TagEntry, Touch};
+use roadstead_proto::domain::entry::{ContentKind, TagEntry, Touch, Usage};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::principal::{Role, TokenHash};
@@ -14,7 +14,7 @@ use roadstead_proto::domain::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::state::read;
 use roadstead_proto::state::rows::{Row, Rows as _};
-use roadstead_proto::state::table::Table;
+use roadstead_proto::state::table::{self, Table};
 use roadstead_proto::wire::Record as _;
 
 use crate::world::{World, by_digest, tag};
@@ -97,4 +97,28 @@ fn a_leader_whose_time_is_not_the_confirmed_one_repairs_nothing() {
     world.now = NOW.before(YEAR);
     world.assert_refused(Command::RepairTimes(NOW), Refusal::Changed);
     assert_eq!(read::counters(&world.rows).unwrap().now, NOW);
+}
+
+#[test]
+fn a_token_of_the_right_clock_keeps_its_expiry_in_a_repair() {
+    let mut world = used_at(NOW.after(YEAR));
+    world.propose(Command::Sweep(NOW)).unwrap();
+    let (hash, expires_at) = (TokenHash::of("rst_later"), Some(NOW.after(2 * YEAR)));
+    let token = CreateToken { name: "later".parse().unwrap(), hash, group: GroupId(1), role: Role::Reader, expires_at };
+    world.propose(Command::CreateToken(token)).unwrap();
+    world.repair_times();
+    assert_eq!(world.configuration().tokens.last().unwrap().expires_at, expires_at);
+}
+
+#[test]
+fn a_use_by_a_clock_that_is_behind_counts_as_recent() {
+    let mut world = used_at(NOW);
+    world.now = NOW.after(YEAR);
+    world.propose(Command::Sweep(NOW)).unwrap();
+    world.now = NOW;
+    let entry = by_digest(UpstreamId(1), "app", &0_usize.to_be_bytes());
+    let touches = vec![Touch { entry: entry.clone(), group: None, downloads: 1, downloaded_at: NOW }];
+    world.propose(Command::RecordUsage { region: None, touches }).unwrap();
+    let usage = world.rows.get(Table::Usage, &table::entry_key(&entry)).unwrap().unwrap();
+    assert_eq!(Usage::decode(&usage).unwrap().downloaded_at, NOW.after(YEAR));
 }

@@ -31,6 +31,9 @@ pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 /// A completion gets one more second for this many bytes of its list of parts, some ten parts: a store may copy them.
 const PART_LIST_BYTES_PER_SECOND: u64 = 1024;
 
+/// Fewer bytes than this within the time limit count as silence: 3 KiB/s for reads.
+const PROGRESS_MIN: usize = 16 * 1024;
+
 /// The longest silence before and within the response to a request.
 fn time_limit(request: &HttpRequest) -> Duration {
     let (method, length) = (request.method(), request.body().content_length() as u64);
@@ -79,7 +82,9 @@ impl HttpService for Limited<HttpClient> {
             }
         }
         let breaker = self.breaker.clone();
-        Ok(response?.map(|body| HttpResponseBody::new(LimitedBody { body, limit, silence: None, breaker })))
+        Ok(response?.map(|body| {
+            HttpResponseBody::new(LimitedBody { body, limit, silence: None, received: 0, left: limit, breaker })
+        }))
     }
 }
 
@@ -92,12 +97,15 @@ fn silence(limit: Duration) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Timeout, format!("the object store sent nothing for {limit:?}").into())
 }
 
-/// A body that fails if its reader waits longer than `limit` for the next piece.
+/// A body that fails if its reader waits longer than `limit` for the next [`PROGRESS_MIN`] bytes.
 struct LimitedBody {
     body: HttpResponseBody,
     limit: Duration,
     /// Runs while the reader waits.
     silence: Option<Pin<Box<Sleep>>>,
+    /// How many of these bytes have arrived, and how much longer the reader may wait for the others.
+    received: usize,
+    left: Duration,
     breaker: Option<Arc<Breaker>>,
 }
 
@@ -107,11 +115,18 @@ impl Body for LimitedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
-            self.silence = None;
+            if let Some(silence) = self.silence.take() {
+                self.left = silence.deadline().saturating_duration_since(Instant::now());
+            }
+            self.received += frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
+            // Data that waited for a busy reader is no silence.
+            if self.received >= PROGRESS_MIN || self.left.is_zero() {
+                (self.received, self.left) = (0, self.limit);
+            }
             return Poll::Ready(frame);
         }
-        let limit = self.limit;
-        ready!(self.silence.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+        let (limit, left) = (self.limit, self.left);
+        ready!(self.silence.get_or_insert_with(|| Box::pin(sleep(left))).as_mut().poll(cx));
         let error = silence(limit);
         if let Some(breaker) = self.breaker.take() {
             breaker.stalled(error.to_string());

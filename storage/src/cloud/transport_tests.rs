@@ -24,6 +24,8 @@ enum Behaviour {
     ObjectsAreSilent,
     /// Objects have headers and no body.
     BodiesStall,
+    /// Objects arrive byte by byte.
+    BodiesTrickle,
     Answers(StatusCode),
 }
 
@@ -54,6 +56,18 @@ impl Body for StalledBody {
     }
 }
 
+struct TricklingBody(Bytes, tokio::time::Interval);
+
+impl Body for TricklingBody {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        ready!(self.1.poll_tick(cx));
+        Poll::Ready((!self.0.is_empty()).then(|| Ok(Frame::data(self.0.split_to(1)))))
+    }
+}
+
 #[async_trait]
 impl HttpService for Bucket {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
@@ -65,7 +79,7 @@ impl HttpService for Bucket {
             ("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT".into()),
         ];
         // A body without an ETag is not retried. The retry window is in real time, and would never end here.
-        if behaviour != Behaviour::BodiesStall {
+        if !matches!(behaviour, Behaviour::BodiesStall | Behaviour::BodiesTrickle) {
             headers.push(("etag", "\"1\"".into()));
         }
         if request.headers().contains_key("range") {
@@ -79,6 +93,10 @@ impl HttpService for Bucket {
             Behaviour::Silent => std::future::pending().await,
             Behaviour::ObjectsAreSilent if is_object => std::future::pending().await,
             Behaviour::BodiesStall if is_object => *response.body_mut() = HttpResponseBody::new(StalledBody),
+            Behaviour::BodiesTrickle if is_object => {
+                let body = TricklingBody(bytes, tokio::time::interval(Duration::from_millis(700)));
+                *response.body_mut() = HttpResponseBody::new(body);
+            }
             Behaviour::Answers(status) => *response.status_mut() = status,
             _ => {}
         }
@@ -155,6 +173,12 @@ async fn stalled_bodies_delay_two_requests() {
     assert_eq!(waits, [READ_TIMEOUT.as_secs(), READ_TIMEOUT.as_secs(), 0]);
     bucket.set(Behaviour::Works);
     assert!(recovery(&tier).await <= 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_trickles_counts_as_stalled() {
+    let (_, tier) = tier_over(Behaviour::BodiesTrickle).await;
+    assert_eq!(failed_read(&tier).await, READ_TIMEOUT.as_secs());
 }
 
 #[tokio::test(start_paused = true)]

@@ -93,6 +93,10 @@ impl BlobStore for CountingStore {
         self.inner.claim(owner).await
     }
 
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.inner.time().await
+    }
+
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         self.count(Operation::Presign, key);
         self.inner.presign(key, ttl).await

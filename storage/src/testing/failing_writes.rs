@@ -112,6 +112,10 @@ impl BlobStore for FailingWrites {
         self.inner.claim(owner).await
     }
 
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.inner.time().await
+    }
+
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         self.inner.presign(key, ttl).await
     }

@@ -69,6 +69,10 @@ impl BlobStore for SigningStore {
         self.inner.claim(owner).await
     }
 
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.inner.time().await
+    }
+
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         let (hex, seconds) = (key.digest.hex(), ttl.as_secs());
         Ok(Some(SignedUrl::new(format!("https://bucket.example/{hex}?expires={seconds}&signature=0"))))
