@@ -7,6 +7,7 @@ use std::str::FromStr;
 use roadstead_gateway::api::schema::without_unknown_keys;
 use roadstead_gateway::api::{OnError, OnNotFound, Rule};
 use roadstead_gateway::upstream::connection::{Certificates, PemError};
+use roadstead_proto::domain::namespace::{Namespace, NamespaceError};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,8 @@ pub(crate) struct UpstreamTable {
     pub(crate) group: Option<String>,
     pub(crate) name: String,
     pub(crate) url: String,
+    /// The registry that it is a mirror of. Empty: none.
+    pub(crate) stands_for: Option<String>,
     pub(crate) description: Option<String>,
     /// How long a tag is fresh.
     #[serde(alias = "validity")]
@@ -56,6 +59,11 @@ pub(crate) enum CaError {
 }
 
 impl UpstreamTable {
+    /// The registry that it stands for.
+    pub(crate) fn namespace(&self) -> Result<Option<Namespace>, NamespaceError> {
+        self.stands_for.as_deref().filter(|name| !name.is_empty()).map(Namespace::host).transpose()
+    }
+
     /// The certificate authorities as the server stores them.
     pub(crate) fn read_ca(&self) -> Result<Option<String>, CaError> {
         let pem = match &self.ca {

@@ -35,6 +35,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Gateway {{ $labels.instance }} does not reach the metadata"
+      - alert: RoadsteadBypassed
+        expr: sum by (registry) (rate(roadstead_mirror_requests_refused_total{namespace="docker.io"}[15m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients of registry {{ $labels.registry }} pull from Docker Hub past the cache"
+          description: No upstream stands for docker.io. Mark its mirror with `roadstead upstream update NAME --stands-for docker.io`.
       - alert: RoadsteadPullsFail
         expr: sum(rate(roadstead_pulls_total{status=~"5.."}[5m])) / sum(rate(roadstead_pulls_total[5m])) > 0.05
         for: 10m

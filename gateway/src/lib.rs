@@ -48,8 +48,7 @@
 //! | `startup_tasks` | what one gateway does once for a new cluster: the first signing key, the index of cache entries |
 //! | [`meta`] | calls to the metadata nodes, and the configuration in memory |
 //! | `metadata_cache` | tags and content access in memory: how many, remembered failures, what a purge drops |
-//! | `namespace` | `?ns=` of containerd: which upstream serves a name such as `docker.io`, if several match |
-//! | `image_reference` | image references as in Kubernetes manifests and `docker pull`: which host and repository they name |
+//! | `namespace` | `?ns=` of containerd and Docker: which upstream serves a name such as `docker.io`, if several match |
 //! | `address` | `/v2/virtual_registries/container/<id>/…`: the registry and repository in a path or token scope |
 //! | `client_address` | the IP address of a client behind trusted proxies (`X-Forwarded-For`); IPv6 clients count by /64 |
 //! | `manifest` | parses manifests: media type, layers and other children, and what counts as a manifest |
@@ -119,7 +118,6 @@ mod fetch;
 mod fleet;
 mod hashing;
 mod health;
-mod image_reference;
 mod iso8601;
 mod jose;
 mod known_repositories;

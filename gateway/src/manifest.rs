@@ -93,53 +93,52 @@ pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     manifests.chain(blobs).flatten().take(limits::DESCRIPTORS_PER_MANIFEST).collect()
 }
 
-/// The blobs that clients pull from the registry to get an image or artifact: not those that are embedded in the manifest, or that
-/// have another location.
+/// The blobs that clients pull from the registry to get an image or artifact: not those that have another location. Some clients
+/// also pull those that are embedded in the manifest.
 pub fn remote_blobs(bytes: &[u8]) -> Vec<Descriptor> {
     #[derive(Deserialize)]
     struct Source {
         urls: Option<Vec<IgnoredAny>>,
-        data: Option<IgnoredAny>,
     }
     let is_remote = |child: &RawValue| {
-        serde_json::from_str::<Source>(child.get())
-            .is_ok_and(|Source { urls, data }| data.is_none() && urls.is_none_or(|urls| urls.is_empty()))
+        serde_json::from_str::<Source>(child.get()).is_ok_and(|Source { urls }| urls.is_none_or(|urls| urls.is_empty()))
     };
     let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
-    let blobs = outline.config.into_iter().chain(outline.layers.unwrap_or_default().0);
+    let lists = [outline.layers, outline.blobs].into_iter().flatten();
+    let blobs = outline.config.into_iter().chain(lists.flat_map(|list| list.0));
     blobs.filter(|child| is_remote(child)).filter_map(|child| descriptor(child, ContentKind::Blob)).collect()
 }
 
-/// An entry of an index: the manifest of an image for one platform.
+/// An entry of an index: an image, or a further index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlatformManifest {
+pub struct IndexEntry {
     pub digest: Digest,
+    pub platform: Option<EntryPlatform>,
+}
+
+/// The platform that an index states for an entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct EntryPlatform {
     pub os: String,
     pub architecture: String,
     pub variant: Option<String>,
 }
 
-/// The entries of an index that have a platform. Empty for the manifest of a single image.
-pub fn of_platforms(bytes: &[u8]) -> Vec<PlatformManifest> {
+/// The entries of an index. Empty for the manifest of a single image.
+pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
     #[derive(Deserialize)]
     struct Entry {
         digest: String,
-        platform: Platform,
-    }
-    #[derive(Deserialize)]
-    struct Platform {
-        os: String,
-        architecture: String,
-        variant: Option<String>,
+        platform: Option<EntryPlatform>,
     }
     let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
-    let entries = outline.manifests.unwrap_or_default().0.into_iter();
     let entry = |entry: &RawValue| {
-        let Entry { digest, platform: Platform { os, architecture, variant } } =
-            serde_json::from_str(entry.get()).ok()?;
-        Some(PlatformManifest { digest: digest.parse().ok()?, os, architecture, variant })
+        let Entry { digest, platform } = serde_json::from_str(entry.get()).ok()?;
+        let platform = platform.filter(|platform| *platform != EntryPlatform::default());
+        Some(IndexEntry { digest: digest.parse().ok()?, platform })
     };
-    entries.filter_map(entry).collect()
+    outline.manifests.unwrap_or_default().0.into_iter().filter_map(entry).collect()
 }
 
 /// Whether the bytes look like a manifest or index of any type: a JSON object with a version, a media type or one of
@@ -245,16 +244,14 @@ mod tests {
         let index = format!(
             r#"{{"manifests":[{{"digest":"{DIGEST}","size":1,"platform":{{"os":"linux","architecture":"arm","variant":"v7"}}}},{{"digest":"{DIGEST}","size":1}}]}}"#
         );
-        let [manifest] = &of_platforms(index.as_bytes())[..] else { panic!("one entry has a platform") };
-        assert_eq!(
-            (manifest.os.as_str(), manifest.architecture.as_str(), manifest.variant.as_deref()),
-            ("linux", "arm", Some("v7"))
-        );
+        let platforms: Vec<_> = index_entries(index.as_bytes()).into_iter().map(|entry| entry.platform).collect();
+        let arm = EntryPlatform { os: "linux".into(), architecture: "arm".into(), variant: Some("v7".into()) };
+        assert_eq!(platforms, [Some(arm), None]);
         let image = format!(
             r#"{{"config":{{"digest":"{DIGEST}","size":1}},"layers":[{{"digest":"{DIGEST}","size":2,"urls":["http://x"]}},{{"digest":"{DIGEST}","size":3,"urls":[]}},{{"digest":"{DIGEST}","size":4,"data":"e30="}}]}}"#
         );
-        assert!(of_platforms(image.as_bytes()).is_empty());
-        assert_eq!(remote_blobs(image.as_bytes()).iter().map(|blob| blob.size).collect::<Vec<_>>(), [1, 3]);
+        assert!(index_entries(image.as_bytes()).is_empty());
+        assert_eq!(remote_blobs(image.as_bytes()).iter().map(|blob| blob.size).collect::<Vec<_>>(), [1, 3, 4]);
     }
 
     #[test]

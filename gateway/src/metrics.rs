@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, BoundHistogram, Counter, Gauge, Histogram, Meter, UpDownCounter};
+use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::object::StoreUsage;
-use roadstead_proto::domain::registry::{GroupId, RegionId, UpstreamId};
+use roadstead_proto::domain::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 
 use crate::cache_status::CacheStatus;
 use crate::load::{InFlightGuard, Load};
@@ -45,6 +46,8 @@ pub struct Metrics {
     followed: Counter<u64>,
     stale: Counter<u64>,
     refreshes: Counter<u64>,
+    warm_ups: Counter<u64>,
+    refused_mirror_requests: Counter<u64>,
     rate_limit: Gauge<u64>,
     rate_remaining: Gauge<u64>,
     breaker: Gauge<u64>,
@@ -249,6 +252,11 @@ impl Metrics {
             ),
             stale: counter("roadstead_stale_answers", "Tags served past their validity, by reason"),
             refreshes: counter("roadstead_refreshes", "Tags revalidated before the end of their validity, by outcome"),
+            warm_ups: counter("roadstead_scheduled_warm_ups", "Images of scheduled warm-ups, by registry and outcome"),
+            refused_mirror_requests: counter(
+                "roadstead_mirror_requests_refused",
+                "Requests whose `ns` no upstream stands for, by registry and namespace (docker.io or other)",
+            ),
             rate_limit: gauge(
                 "roadstead_upstream_rate_limit",
                 "Requests that an upstream allows per window, from its last response",
@@ -457,6 +465,17 @@ impl Metrics {
     /// Counts a tag that was revalidated before a client requested it.
     pub fn refreshed(&self, outcome: &'static str) {
         self.refreshes.add(1, &[KeyValue::new("outcome", outcome)]);
+    }
+
+    /// Counts an image of a scheduled warm-up.
+    pub fn warmed_up(&self, registry: RegistryId, outcome: &'static str) {
+        self.warm_ups.add(1, &[KeyValue::new("registry", registry.to_string()), KeyValue::new("outcome", outcome)]);
+    }
+
+    /// Counts a request whose `ns` no upstream serves. Clients choose the namespace, so only Docker Hub has a label of its own.
+    pub fn mirror_request_refused(&self, registry: RegistryId, namespace: &Namespace) {
+        let namespace = KeyValue::new("namespace", if namespace.is_docker_hub() { "docker.io" } else { "other" });
+        self.refused_mirror_requests.add(1, &[KeyValue::new("registry", registry.to_string()), namespace]);
     }
 
     /// Sets the rate budget that an upstream reported.

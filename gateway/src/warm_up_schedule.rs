@@ -13,7 +13,8 @@ use tracing::{info, warn};
 use crate::auth::Principal;
 use crate::lease::Session;
 use crate::meta::configuration_watch::Snapshots;
-use crate::warm_up::{Platform, WarmUp};
+use crate::metrics::Metrics;
+use crate::warm_up::{Platform, WarmUp, WarmUpError, WarmUpRequest};
 
 /// How often the gateway checks whether a warm-up is due.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -24,6 +25,7 @@ pub struct WarmUpSchedule {
     pub warm_up: Arc<WarmUp>,
     pub session: Arc<Session>,
     pub snapshots: Arc<Snapshots>,
+    pub metrics: Metrics,
 }
 
 /// The last warm-up of a registry. It is cancelled when this is dropped.
@@ -69,18 +71,29 @@ impl WarmUpSchedule {
 
     async fn download(&self, registry: RegistryId, scheduled: &Scheduled) {
         let platforms: Vec<Platform> = scheduled.platforms.iter().filter_map(|text| text.parse().ok()).collect();
-        let mut failed = 0;
-        for image in &scheduled.images {
-            // The gateway itself needs no token.
-            let result = match self.warm_up.find(&Principal::Anonymous, registry, image, true) {
-                Ok((permit, reference)) => self.warm_up.image(&permit, &reference, &platforms, |_| ()).await.map(drop),
-                Err(error) => Err(error),
-            };
-            if let Err(error) = result {
-                failed += 1;
-                warn!(%registry, image, error = error.detail(), "an image could not be downloaded ahead: the next scheduled warm-up tries it again");
+        // The gateway itself needs no token.
+        let request =
+            WarmUpRequest { principal: &Principal::Anonymous, anonymous_pull: true, registry, platforms: &platforms };
+        let report_failure = |image: &str, error: WarmUpError| {
+            warn!(%registry, image, error = error.detail(), "an image could not be downloaded ahead: the next scheduled warm-up tries it again");
+            self.metrics.warmed_up(registry, "failed");
+        };
+        let mut stored = Vec::new();
+        for name in &scheduled.images {
+            match self.warm_up.image(request, name, |_| ()).await {
+                Ok(image) => stored.push((name, image)),
+                Err(error) => report_failure(name, error),
             }
         }
-        info!(%registry, images = scheduled.images.len(), failed, "a scheduled warm-up has ended");
+        let mut warm = 0;
+        for (name, image) in stored {
+            if self.warm_up.is_deleted(&image).await {
+                report_failure(name, WarmUpError::Deleted);
+            } else {
+                warm += 1;
+                self.metrics.warmed_up(registry, "stored");
+            }
+        }
+        info!(%registry, images = scheduled.images.len(), failed = scheduled.images.len() - warm, "a scheduled warm-up has ended");
     }
 }

@@ -18,7 +18,9 @@ use serde_json::Value;
 use url::Url;
 
 use super::connection::{Connection, TOKEN_VARIABLE, TokenSource, URL_VARIABLE, is_loopback};
+use super::logins::host_of;
 use crate::written::shown;
+use roadstead_proto::domain::image_reference::without_command;
 
 /// Long enough for a connection test, which waits for the upstream.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -152,6 +154,13 @@ impl Api {
     /// Server address without a trailing slash.
     pub(super) fn url(&self) -> &str {
         self.url.as_str().trim_end_matches('/')
+    }
+
+    /// The name of an image without a pull command, and without the host of this server.
+    pub(super) fn without_own_host<'a>(&self, image: &'a str) -> &'a str {
+        let image = without_command(image);
+        let rest = image.strip_prefix(&host_of(self.address())).and_then(|rest| rest.strip_prefix('/'));
+        rest.unwrap_or(image)
     }
 
     pub(super) fn address(&self) -> &Url {

@@ -2,8 +2,10 @@
 //!
 //! | file | what it holds |
 //! |---|---|
+//! | `names.rs` | mirror requests that were refused for their `ns`, and patterns with the name of another registry |
 //! | `pull.rs` | pulls an image and checks that it came through the server |
 
+mod names;
 mod pull;
 
 use std::ffi::OsString;
@@ -13,7 +15,9 @@ use std::path::{Path, PathBuf};
 use roadstead_gateway::api::{Caller, Expiry, FullRegistry, FullUpstream};
 use roadstead_gateway::expiry::{WARN_DAYS, days_until};
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::domain::image_reference::{ImageReference, without_registry};
 use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::domain::upstream::UpstreamSettings;
 use serde_json::json;
 
 use super::ClientError;
@@ -38,7 +42,7 @@ pub(crate) struct Flags {
     /// The registry that clients should use, by number or name [default: number 1, or the only one that the token sees]
     #[arg(long, value_name = "REGISTRY")]
     registry: Option<String>,
-    /// Pull this image, such as library/alpine:3.20, and verify that the server has served it
+    /// Pull this image, named as for `docker pull`, and verify that the server has served it
     #[arg(long, value_name = "IMAGE")]
     pull: Option<String>,
     /// The client that pulls it [default: the first installed one]
@@ -99,20 +103,36 @@ pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> 
         .into_iter()
         .filter_map(|one| Some((one, one.find(&task.machine)?, one.leads(&task.machine, &address))))
         .collect();
-    let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry));
+    let mut upstreams = Vec::new();
+    if let Some(registry) = &registry {
+        upstreams = names::upstreams(api, registry).await;
+        checks.extend(names::patterns(&upstreams));
+        checks.extend(names::refused_mirror_requests(api, registry).await);
+    }
+    let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry, &upstreams));
     checks.extend(
         installed.iter().map(|(runtime, program, leads)| client((*runtime, program), leads, &address, mirror.as_ref())),
     );
     if installed.is_empty() {
         checks.push(Check::new("clients", None, "docker, podman and ctr are not installed"));
     }
-    if let Some(image) = &task.pull {
+    if let Some(name) = &task.pull {
+        let name = api.without_own_host(name);
+        let named: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
+        let may_be_of_hub = named.namespace.as_ref().is_none_or(|host| host.is_docker_hub());
+        let meant = named.repositories(&upstreams.iter().collect::<Vec<_>>()).swap_remove(0);
+        let suffix = without_registry(name).trim_start_matches(|char| !matches!(char, ':' | '@'));
+        let image = &format!("{meant}{suffix}");
         let chosen = installed.iter().find(|(one, ..)| task.with.is_none_or(|with| with == *one));
         checks.push(match chosen {
             Some((runtime, program, leads)) => {
                 let by_hub = leads.as_ref().is_ok_and(|leads| {
                     let bare = matches!(leads, MirrorState::Here { bare: true, .. });
-                    leads.hub() && mirror.as_ref().is_none_or(|mirror| mirror.answers(*runtime, bare, HUB))
+                    may_be_of_hub
+                        && leads.hub()
+                        && mirror
+                            .as_ref()
+                            .is_none_or(|mirror| mirror.answers(runtime.names_registry(program), bare, HUB))
                 });
                 let words = if by_hub {
                     runtime.pull_of_hub(&task.machine, image)
@@ -219,14 +239,17 @@ struct MirrorCheck {
     registry: u64,
     /// Registries whose images it serves.
     names: Vec<String>,
+    /// Whether it has a single upstream, which serves Docker Hub to clients that use the registry prefix.
+    implies_hub: bool,
     /// Whether it also serves requests without a registry prefix.
     is_default: bool,
     needs_token: bool,
 }
 
 impl MirrorCheck {
-    fn of(registry: &FullRegistry) -> Self {
+    fn of(registry: &FullRegistry, upstreams: &[UpstreamSettings]) -> Self {
         Self {
+            implies_hub: matches!(upstreams, [only] if only.stands_for.is_none()),
             registry: registry.id(),
             names: registry.mirrors.clone(),
             is_default: registry.default_mirror,
@@ -234,10 +257,11 @@ impl MirrorCheck {
         }
     }
 
-    /// Whether it serves images of the registry `name` to this client. Only containerd sends the name.
-    fn answers(&self, runtime: Runtime, bare: bool, name: &str) -> bool {
-        let has_name = name == containerd::ANY || self.names.iter().any(|known| known == name);
-        (!bare || self.is_default) && (runtime != Runtime::Containerd || has_name)
+    /// Whether it serves images of the registry `name` to a client, which may send that name.
+    fn answers(&self, sends_name: bool, bare: bool, name: &str) -> bool {
+        let is_implied = name == HUB && self.implies_hub && !bare;
+        let has_name = is_implied || name == containerd::ANY || self.names.iter().any(|known| known == name);
+        (!bare || self.is_default) && (!sends_name || has_name)
     }
 }
 
@@ -260,8 +284,9 @@ fn client(
             let says = format!("it pulls images of {}, by `{by}`, through Roadstead", names.join(", "));
             let here = Check::new(runtime.name(), true, says);
             let Some(mirror) = mirror else { return here };
+            let sends_name = runtime.names_registry(program);
             let missing: Vec<&str> =
-                names.iter().map(String::as_str).filter(|name| !mirror.answers(runtime, *bare, name)).collect();
+                names.iter().map(String::as_str).filter(|name| !mirror.answers(sends_name, *bare, name)).collect();
             let (registry, missing) = match missing.as_slice() {
                 [] => return here,
                 missing => (mirror.registry, missing.join(", ")),
@@ -273,7 +298,8 @@ fn client(
             }
             let says = format!(
                 "its `{by}` sends pulls of {missing} to Roadstead, but registry {registry} has no such upstream, so the client \
-                 pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {registry}`"
+                 pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {registry}`, or mark a mirror \
+                 with `roadstead upstream update NAME --stands-for REGISTRY`"
             );
             Check::new(runtime.name(), false, says)
         }

@@ -22,7 +22,8 @@ const PULLERS: [Column<PermittedPuller>; 3] = [
 ];
 
 pub(super) fn text(explained: &Explanation) -> String {
-    let mut text = format!("{}\n\n", cell(&explained.image));
+    let between = if explained.reference.contains(':') { '@' } else { ':' };
+    let mut text = format!("{}{between}{}\n\n", cell(&explained.repository), cell(&explained.reference));
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<12}{value}");
     };

@@ -12,8 +12,10 @@
 //! | `upstream/` | `upstream`: list, add, update, delete, test, and its place in the lookup order |
 //! | `rules.rs` | the text form of a rule, such as `deny internal/**`, and files with rules |
 //! | `token.rs` | `token`: list, create (role `reader` by default), revoke; rotate the admin token |
+//! | `image_list.rs` | the images in arguments, lists, compose files and Kubernetes manifests; what is skipped |
 //! | `key.rs` | `key`: secret keys and signing keys |
-//! | `cache.rs` | `cache`: list (100 entries by default), delete, du, explain |
+//! | `cache.rs` | `cache`: its arguments, du, explain |
+//! | `cache_entries.rs` | `cache list` (100 entries by default), and which entries `cache delete` deletes for a name |
 //! | `warm.rs` | `cache warm`: images in lists, compose files and Kubernetes manifests |
 //! | `maintenance.rs` | `cache gc`, `cache scrub`, `cache unused` |
 //! | `explain.rs` | the text of `cache explain`; pure |
@@ -35,6 +37,7 @@ mod api;
 mod apply;
 mod arguments;
 mod cache;
+mod cache_entries;
 mod client_config;
 mod connection;
 pub(crate) mod credential_helper;
@@ -43,6 +46,7 @@ mod doctor;
 mod explain;
 mod export;
 mod find;
+mod image_list;
 mod key;
 mod login;
 mod logins;
@@ -221,9 +225,9 @@ pub(crate) enum ClientError {
     Interrupted(&'static str, String),
     #[error("upstream {0} has no user name, which the password needs; set it with --username")]
     NoUsername(u64),
-    #[error("{0} is neither an image, such as library/alpine:3.20, nor the ID of an entry")]
+    #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
     NoImage(String),
-    #[error("not cached: {0}; `roadstead cache list UPSTREAM` shows what is")]
+    #[error("not cached: {0}; `roadstead cache list` shows what is")]
     NotCached(String),
     #[error(transparent)]
     Login(#[from] login::LoginError),

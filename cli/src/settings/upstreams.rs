@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use roadstead_gateway::api::Rule;
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::namespace::{Namespace, NamespaceError};
 use roadstead_proto::domain::rule::{OwnedImages, OwnedImagesError, Rules};
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::text::Description;
@@ -38,6 +39,8 @@ pub(crate) struct InitialUpstream {
     pub(crate) owns: OwnedImages,
     /// Certificate authorities (PEM) that are trusted for it in addition.
     pub(crate) ca: Option<String>,
+    /// The registry that it is a mirror of.
+    pub(crate) stands_for: Option<Namespace>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +71,8 @@ pub(crate) enum UpstreamError {
     Group(String),
     #[error("`owns` of upstream `{name}` is invalid: {source}")]
     Owns { name: String, source: OwnedImagesError },
+    #[error("`stands_for` of upstream `{name}` {reason}")]
+    StandsFor { name: String, reason: NamespaceError },
     #[error("`ca` of upstream `{name}` cannot be used")]
     Ca { name: String, source: CaError },
     #[error(
@@ -157,6 +162,7 @@ fn resolve_one(
             .read_ca()
             .map_err(|source| UpstreamError::Ca { name: name.clone(), source })?
             .filter(|pem| !pem.is_empty()),
+        stands_for: table.namespace().map_err(|reason| UpstreamError::StandsFor { name: name.clone(), reason })?,
         name,
     })
 }

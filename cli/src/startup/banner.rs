@@ -50,7 +50,7 @@ impl Banner {
             data_dir: PathBuf::new(),
             registry: registry.map(|registry| registry.id),
             upstreams: upstreams.iter().map(named).collect(),
-            has_docker_hub: upstreams.iter().any(|upstream| upstream.settings.url.is_docker_hub()),
+            has_docker_hub: upstreams.iter().any(|upstream| upstream.settings.is_docker_hub()),
             anonymous_pull: registry.is_some_and(|registry| registry.anonymous_pull),
             token: None,
             details: Vec::new(),

@@ -32,6 +32,7 @@ fn sealed(upstream: &InitialUpstream, keyring: &Keyring) -> Result<UpstreamSetti
         rules: upstream.rules.clone(),
         owns: upstream.owns.clone(),
         ca: upstream.ca.as_deref().map(Into::into),
+        stands_for: upstream.stands_for.clone(),
         ..UpstreamSettings::new(&*upstream.name, upstream.url.clone())
     })
 }
@@ -80,6 +81,7 @@ fn is_equal(upstream: &InitialUpstream, stored: &UpstreamSettings, keyring: &Key
         && upstream.on_error == stored.on_error
         && upstream.rules == stored.rules
         && upstream.owns == stored.owns
+        && upstream.stands_for == stored.stands_for
         && upstream.ca.as_deref() == stored.ca.as_deref()
 }
 

@@ -135,7 +135,7 @@ pub struct PermittedPuller {
 pub struct ExplanationQuery {
     /// The virtual registry.
     pub registry_id: u64,
-    /// The image: `repository[:tag][@digest]`. Default tag: `latest`.
+    /// The image as for `docker pull`: `[host/]repository[:tag][@digest]`. Default tag: `latest`.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub image: String,
 }

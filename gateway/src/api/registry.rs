@@ -104,3 +104,6 @@ impl RegistryUpstream {
         links.map(|link| Self { id: link.id.0, position: link.position, upstream_id: link.upstream.0 }).collect()
     }
 }
+
+/// The start of `error` in the audit record of a mirror request that no upstream serves. The value of `ns` follows.
+pub const UNKNOWN_NAMESPACE: &str = "no upstream of the registry stands for ";

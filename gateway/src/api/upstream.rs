@@ -3,6 +3,7 @@ use std::time::Duration;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{Link, UpstreamId};
+use roadstead_proto::domain::rule::OwnedImages;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream as domain;
 use schemars::JsonSchema;
@@ -72,6 +73,8 @@ pub struct FullUpstream {
     pub owns: Vec<String>,
     /// Certificate authorities (PEM) that are trusted for this upstream in addition; null if none.
     pub ca: Option<String>,
+    /// The registry that it is a mirror of, such as `docker.io`; null if none.
+    pub stands_for: Option<String>,
     /// Its positions in virtual registries.
     pub registry_upstreams: Vec<UpstreamPosition>,
 }
@@ -163,6 +166,9 @@ pub struct FullUpstreamFields {
     /// Certificate authorities (PEM) to trust for this upstream in addition. An empty text removes them.
     #[schemars(length(max = limits::UPSTREAM_CA_MAX))]
     pub ca: Option<String>,
+    /// The registry that it is a mirror of, such as `docker.io`: it serves the requests that name it by `?ns=`. An empty text removes it.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub stands_for: Option<String>,
 }
 
 /// Filters a list of upstreams.
@@ -209,6 +215,16 @@ impl From<&domain::Upstream> for Upstream {
 }
 
 impl FullUpstream {
+    /// Settings with the fields that decide what the name of an image means at this upstream. `None` if one is invalid.
+    pub fn naming(&self) -> Option<domain::UpstreamSettings> {
+        Some(domain::UpstreamSettings {
+            rules: Rule::parse(&self.rules).ok()?,
+            owns: OwnedImages::parse(&self.owns).ok()?,
+            stands_for: self.stands_for.as_deref().map(str::parse).transpose().ok()?,
+            ..domain::UpstreamSettings::new(&*self.common.name, self.common.url.parse().ok()?)
+        })
+    }
+
     pub(crate) fn new(configuration: &Configuration, upstream: &domain::Upstream) -> Self {
         let settings = &upstream.settings;
         Self {
@@ -220,6 +236,7 @@ impl FullUpstream {
             rules: Rule::list(&settings.rules),
             owns: settings.owns.patterns().iter().map(|pattern| pattern.as_str().to_owned()).collect(),
             ca: settings.ca.as_deref().map(str::to_owned),
+            stands_for: settings.stands_for.as_ref().map(ToString::to_string),
             registry_upstreams: UpstreamPosition::list(configuration, upstream.id),
         }
     }

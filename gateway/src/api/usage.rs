@@ -58,6 +58,8 @@ pub struct AuditQuery {
     pub principal: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
+    /// Only pulls that failed.
+    pub failed: Option<bool>,
 }
 
 /// Filters usage statistics.

@@ -51,8 +51,15 @@ pub struct WarmedImage {
     pub error: Option<String>,
 }
 
+impl WarmedImage {
+    /// The last line of an image that could not be downloaded.
+    pub fn failed(image: String, error: String) -> Self {
+        Self { image, digest: None, bytes: 0, stored_bytes: 0, is_complete: false, error: Some(error) }
+    }
+}
+
 /// Most images of one warm-up.
-pub(crate) const WARM_UP_IMAGES_MAX: usize = 1000;
+pub const WARM_UP_IMAGES_MAX: usize = 1000;
 pub(crate) const WARM_UP_PLATFORMS_MAX: usize = 20;
 /// Longest image reference or platform.
 pub(crate) const WARM_UP_TEXT_MAX: usize = 512;

@@ -370,8 +370,12 @@ impl Services {
             settings: config.storage.clone(),
             url_expiry: config.redirects.as_ref().map_or(Duration::ZERO, |redirects| redirects.expiry),
         };
-        let warm_up_schedule =
-            WarmUpSchedule { warm_up, session: Arc::clone(&session), snapshots: Arc::clone(&snapshots) };
+        let warm_up_schedule = WarmUpSchedule {
+            warm_up,
+            session: Arc::clone(&session),
+            snapshots: Arc::clone(&snapshots),
+            metrics: puller.metrics.clone(),
+        };
         Ok(Self {
             puller,
             token_endpoint,

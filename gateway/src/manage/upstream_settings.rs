@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::rule::OwnedImages;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::{Credentials, UpstreamSettings, UpstreamUrl};
@@ -52,6 +53,10 @@ pub(super) fn apply(fields: &FullUpstreamFields, settings: &mut UpstreamSettings
     }
     if let Some(pem) = &fields.ca {
         settings.ca = authorities(pem)?;
+    }
+    if let Some(name) = &fields.stands_for {
+        let namespace = (!name.is_empty()).then(|| Namespace::host(name));
+        settings.stands_for = namespace.transpose().map_err(|error| ApiError::field("stands_for", error))?;
     }
     Ok(())
 }

@@ -1,12 +1,14 @@
 //! The configuration in the form that pulls need: built once per change, read by every pull without a lock.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::identity::{ClaimRule, GitLabInstance, IdentityProvider, Jwks, ProviderSettings};
+use roadstead_proto::domain::namespace::Namespace;
+use roadstead_proto::domain::object::ProtectedImages;
 use roadstead_proto::domain::principal::{Token, TokenHash};
 use roadstead_proto::domain::registry::{ClaimRuleId, Group, GroupId, Registry, RegistryId, TokenId, UpstreamId};
 use roadstead_proto::domain::secret::Secret;
@@ -15,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
-use crate::namespace::{Namespace, by_namespace};
+use crate::namespace::by_namespace;
 use crate::seal::{Keyring, Purpose};
 
 /// The configuration at one revision.
@@ -181,6 +183,17 @@ impl RegistryView {
         Self { registry, upstreams, namespaces: HashMap::new(), ..*self }
     }
 
+    /// The namespace that limits a pull by the path of this registry. A registry with a single upstream was configured as a mirror of
+    /// Docker Hub if clients ask it for that, unless the upstream stands for another registry.
+    pub fn limiting<'a>(&self, namespace: Option<&'a Namespace>) -> Option<&'a Namespace> {
+        let is_implied = |namespace: &Namespace| {
+            matches!(&self.upstreams[..], [only] if only.upstream.settings.stands_for.is_none())
+                && namespace.is_docker_hub()
+                && !self.namespaces.contains_key(namespace)
+        };
+        namespace.filter(|namespace| !is_implied(namespace))
+    }
+
     /// The linked upstream with this id.
     pub fn upstream(&self, id: UpstreamId) -> Option<&Arc<UpstreamView>> {
         self.upstreams.iter().find(|view| view.upstream.id == id)
@@ -235,6 +248,16 @@ impl Snapshot {
     pub fn upstream(&self, id: UpstreamId) -> Option<Arc<UpstreamView>> {
         self.registries.values().find_map(|registry| registry.upstream(id).cloned())
     }
+
+    /// The patterns, and what they mean at single upstreams: `nginx` also protects `library/nginx` at Docker Hub.
+    pub fn protected(&self, patterns: &[ProtectedImages]) -> Vec<ProtectedImages> {
+        let views = self.registries.values().flat_map(|registry| &registry.upstreams);
+        let upstreams: BTreeMap<UpstreamId, &Upstream> = views.map(|view| (view.upstream.id, &view.upstream)).collect();
+        let qualified = upstreams.values().flat_map(|upstream| {
+            patterns.iter().filter_map(|pattern| pattern.at(self.groups.get(&upstream.group)?, upstream))
+        });
+        patterns.iter().cloned().chain(qualified).collect()
+    }
 }
 
 impl UpstreamView {
@@ -248,7 +271,8 @@ impl UpstreamView {
         !settings.rules.as_slice().is_empty() || !settings.owns.patterns().is_empty()
     }
 
-    fn build(upstream: Upstream, keyring: &Keyring) -> Self {
+    fn build(mut upstream: Upstream, keyring: &Keyring) -> Self {
+        upstream.settings.qualify_patterns();
         let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), keyring);
         if let UpstreamCredentials::Sealed(error) = &sign_in {
             warn!(upstream = %upstream.id, %error, "the stored credentials of an upstream cannot be decrypted: nothing new is pulled from it");

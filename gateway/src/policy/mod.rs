@@ -17,12 +17,13 @@ use std::sync::Arc;
 
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::image::{RepositoryName, Tag};
+use roadstead_proto::domain::image_reference::ImageReference;
+use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::registry::{GroupId, Registry, RegistryId, UpstreamId};
 
 use crate::auth::Principal;
 use crate::concurrency::{ClientKey, RequestPermits, Requester};
 use crate::meta::snapshot::{RegistryView, Snapshot, UpstreamView};
-use crate::namespace::Namespace;
 pub use ongoing::OngoingPermit;
 pub use rules::Denial;
 
@@ -129,6 +130,16 @@ pub struct PullTarget<'a> {
     pub tag: Option<&'a Tag>,
 }
 
+impl<'a> PullTarget<'a> {
+    /// The pulls that the name of an image may mean in a registry, at least one. The first one that exists is meant.
+    pub fn of_image(view: &RegistryView, image: &'a ImageReference, tag: Option<&'a Tag>) -> Vec<Self> {
+        let settings: Vec<_> = view.upstreams.iter().map(|view| &view.upstream.settings).collect();
+        let namespace = view.limiting(image.namespace.as_ref());
+        let target = |repository| Self { registry: view.registry.id, namespace, repository, tag };
+        image.repositories(&settings).into_iter().map(target).collect()
+    }
+}
+
 /// Decides whether a pull is allowed. `anonymous_pull` is the gateway's own setting, for listeners on loopback.
 pub fn decide(
     snapshot: &Snapshot,
@@ -143,7 +154,7 @@ pub fn decide(
         Some(namespace) => view.namespaces.get(namespace).ok_or(PermitError::UnknownNamespace)?,
     };
     let other_owner = rules::other_owner(registry, &repository).cloned();
-    let substitute = namespace.and_then(|_| rules::substitute(view, registry, &repository));
+    let substitute = namespace.and_then(|namespace| rules::substitute(view, namespace, registry, &repository));
     let (registry, denial) = rules::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
     match denial.map(Arc::new) {
         Some(denial) if registry.upstreams.is_empty() => Err(PermitError::Rule(denial)),

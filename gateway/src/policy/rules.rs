@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use roadstead_proto::domain::image::{RepositoryName, Tag};
+use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::rule::{self, Effect, Rule, RuleVerdict};
 
 use crate::meta::snapshot::{RegistryView, UpstreamView};
@@ -88,14 +89,19 @@ pub(super) fn other_owner<'a>(view: &'a RegistryView, repository: &RepositoryNam
 }
 
 /// If the upstream that a client named by `ns` owns other images, the next upstream with the same
-/// address takes its place: a registry may be linked once for private images and once for public ones.
+/// address, or that stands for the namespace, takes its place: a registry may be linked once for private images and once for public ones.
 pub(super) fn substitute(
     whole: &RegistryView,
+    namespace: &Namespace,
     named: &RegistryView,
     repository: &RepositoryName,
 ) -> Option<Arc<RegistryView>> {
     let url = &other_owner(named, repository)?.upstream.settings.url;
-    let mut same = whole.upstreams.iter().filter(|view| view.upstream.settings.url.is_same_address(url));
+    let mut same = whole.upstreams.iter().filter(|view| {
+        let settings = &view.upstream.settings;
+        let mut served = settings.stands_for.clone().into_iter().chain(settings.url.namespace());
+        settings.url.is_same_address(url) || served.any(|own| own.is_same_registry(namespace))
+    });
     let next = same.find(|view| !view.upstream.settings.owns.excludes(repository))?;
     Some(Arc::new(RegistryView::narrowed(&whole.registry, next)))
 }

@@ -171,7 +171,12 @@ impl PullAuthorizer {
         head: &Parts,
     ) -> Result<Permit, PullError> {
         let registry = pull.registry.or(self.mirror_registry).ok_or(PullError::NoRegistry)?;
-        let namespace = pull.namespace.as_ref();
+        let mut namespace = pull.namespace.as_ref();
+        if namespace.is_some()
+            && let Some(view) = pull.registry.and_then(|id| snapshot.registries.get(&id))
+        {
+            namespace = view.limiting(namespace);
+        }
         let tag = match &pull.operation {
             Operation::Manifest(Reference::Tag(tag)) => Some(tag),
             _ => None,
@@ -179,7 +184,13 @@ impl PullAuthorizer {
         let target = PullTarget { registry, namespace, repository: pull.repository.clone(), tag };
         let reason = match policy::decide(snapshot, principal, target, self.anonymous_pull.applies(head)) {
             Err(PermitError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
-            Err(PermitError::UnknownNamespace) => return Err(PullError::UnknownNamespace),
+            Err(PermitError::UnknownNamespace) => {
+                let registry = snapshot.registries.get(&registry).map(|view| Arc::clone(&view.registry));
+                let unknown = registry.zip(namespace.cloned());
+                return Err(unknown.map_or(PullError::UnknownRegistry, |(registry, namespace)| {
+                    PullError::UnknownNamespace { registry, namespace }
+                }));
+            }
             Err(PermitError::SignIn) => self.missing_credentials(),
             Err(PermitError::Rule(denial)) if covers(principal, pull) => {
                 return Err(PullError::Denied { name: name_of(pull), denial });

@@ -11,11 +11,14 @@ use http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTI
 use http::{HeaderName, HeaderValue, StatusCode};
 use roadstead_proto::domain::image::NameError;
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::namespace::Namespace;
+use roadstead_proto::domain::registry::Registry;
 use roadstead_proto::error::ErrorCode;
 use serde::Serialize;
 
 use super::range::PARTS_MAX;
 use super::route::RouteError;
+use crate::api::UNKNOWN_NAMESPACE;
 use crate::auth::challenge::ChallengeReason;
 use crate::fetch::error::FetchError;
 use crate::policy::Denial;
@@ -37,7 +40,10 @@ pub(super) enum PullError {
     UnknownRegistry,
     /// The path names no registry, and no mirror registry is configured.
     NoRegistry,
-    UnknownNamespace,
+    UnknownNamespace {
+        registry: Arc<Registry>,
+        namespace: Namespace,
+    },
     /// A rule denies the image.
     Denied {
         name: String,
@@ -130,6 +136,7 @@ impl PullError {
         match self {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.cause()),
             Self::Denied { denial, .. } => Some(denial.to_string()),
+            Self::UnknownNamespace { namespace, .. } => Some(format!("{UNKNOWN_NAMESPACE}{namespace}")),
             _ => None,
         }
     }
@@ -210,11 +217,13 @@ fn describe(error: &PullError) -> ErrorResponse {
             "the image name contains no virtual registry: pull <host>/virtual_registries/container/<registry id>/<image>, \
              or ask the operator to set mirror_registry for names without that prefix",
         ),
-        PullError::UnknownNamespace => ErrorResponse::plain(
+        PullError::UnknownNamespace { namespace, .. } => ErrorResponse::plain(
             StatusCode::NOT_FOUND,
             OciCode::NameUnknown,
-            "no upstream of this virtual registry matches the parameter ns: add an upstream with this name, or with \
-             the address of that registry",
+            format!(
+                "{UNKNOWN_NAMESPACE}{namespace} (parameter ns): add an upstream with its address, or mark a mirror of it \
+                 with `roadstead upstream update NAME --stands-for {namespace}`"
+            ),
         ),
         PullError::Range { size } => ErrorResponse {
             header: Some((CONTENT_RANGE, format!("bytes */{size}"))),
@@ -261,7 +270,7 @@ fn route(error: &RouteError) -> ErrorResponse {
             "the path is unknown: pull images from <host>/virtual_registries/container/<registry id>/<image>",
         ),
         RouteError::Namespace(error) => {
-            ErrorResponse::plain(StatusCode::BAD_REQUEST, OciCode::NameInvalid, error.to_string())
+            ErrorResponse::plain(StatusCode::BAD_REQUEST, OciCode::NameInvalid, format!("ns {error}"))
         }
         RouteError::Limit => ErrorResponse::plain(
             StatusCode::BAD_REQUEST,

@@ -51,7 +51,11 @@ pub(super) fn hint(permit: &Permit) -> Option<String> {
             owner.upstream.settings.name
         ));
     }
-    let has_hub = permit.registry().upstreams.iter().any(|view| view.upstream.settings.url.is_docker_hub());
+    let upstreams = &permit.registry().upstreams;
+    let has_hub = upstreams.iter().any(|view| view.upstream.settings.is_docker_hub());
+    // An upstream may be a mirror of Docker Hub without saying so.
+    let may_have_hub =
+        permit.other_owner().is_none() && upstreams.iter().any(|view| view.upstream.settings.stands_for.is_none());
     let repository = permit.repository();
     if let Some(name) = repository.as_str().strip_prefix("v2/") {
         // containerd appends /v2 to the address of a mirror, unless `override_path` is set.
@@ -59,8 +63,10 @@ pub(super) fn hint(permit: &Permit) -> Option<String> {
             "did you mean {name}? The registry address in the configuration of the client must not contain /v2"
         ));
     }
-    if has_hub && repository.has_one_segment() {
-        return Some(format!("did you mean library/{repository}?"));
+    if (has_hub || may_have_hub) && repository.has_one_segment() {
+        return Some(format!(
+            "the official images of Docker Hub are under library/: did you mean library/{repository}?"
+        ));
     }
     let name = &permit.other_owner()?.upstream.settings.name;
     Some(format!("upstream `{name}` was not asked, because its setting `owns` does not include this name"))

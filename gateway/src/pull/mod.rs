@@ -167,6 +167,14 @@ impl Puller {
                 Err(error) => result = Err(error),
             }
         }
+        if let Err(PullError::UnknownNamespace { registry, namespace }) = &result {
+            // Clients print nothing when a mirror refuses them.
+            warn!(
+                request = ?id, registry = %registry.id, %namespace,
+                "a mirror request is refused, and the client pulls past the cache: no upstream of the registry stands for its `ns`"
+            );
+            self.metrics.mirror_request_refused(registry.id, namespace);
+        }
         let response = result.unwrap_or_else(|error| error_response(&error, id));
         let cache = response.cache;
         let response = self.audited(response, audited_pull);
@@ -261,10 +269,12 @@ impl Puller {
                 })
             }
         };
-        let Some(namespace) = permit.namespace() else { return result };
+        let Some(namespace) = &pull.namespace else { return result };
         // Errors have the header too: they are the response for that namespace.
         let mut response = result.unwrap_or_else(|error| error_response(&error, id));
-        response.response.headers_mut().insert(OCI_NAMESPACE, namespace.header());
+        if let Ok(namespace) = HeaderValue::from_str(namespace.as_str()) {
+            response.response.headers_mut().insert(OCI_NAMESPACE, namespace);
+        }
         Ok(response)
     }
 

@@ -7,10 +7,10 @@ use percent_encoding::percent_decode_str;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::image::{NameError, Reference, RepositoryName};
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::namespace::{Namespace, NamespaceError};
 use roadstead_proto::domain::registry::RegistryId;
 
 use crate::address::{self, ApiBase};
-use crate::namespace::{Namespace, NamespaceError};
 
 /// A valid request.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use http::HeaderValue;
 use http::header::LINK;
 use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::media::JSON;
+use roadstead_proto::domain::namespace::Namespace;
 use serde::Serialize;
 
 use super::error::{PullError, RequestedContent};
@@ -13,7 +14,6 @@ use super::request::PullResponse;
 use super::respond;
 use super::route::ListPage;
 use crate::listing::Lister;
-use crate::namespace::Namespace;
 use crate::policy::Permit;
 use crate::unread_answers::UnreadAnswers;
 

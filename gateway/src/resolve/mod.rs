@@ -127,6 +127,11 @@ impl Resolver {
         self.tags.resolve(permit, tag, Some(self.tags.copies.clock.now().before(age))).await
     }
 
+    /// Asks the upstreams for a tag, whatever is cached. If they do not confirm it, the result is a stale copy or an error.
+    pub async fn checked_tag(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
+        self.tags.check(permit, tag).await
+    }
+
     /// Fetches a manifest that is no longer stored, although it may still be in memory.
     pub async fn fetch_digest(&self, permit: &Permit, digest: &Digest) -> ResolveResult {
         self.digests.look_up(permit, digest, &Requesters::new(permit.requester())).await

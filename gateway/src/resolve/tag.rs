@@ -127,6 +127,14 @@ impl TagResolver {
         Ok(resolved)
     }
 
+    /// Resolves a tag by answers that the upstreams give from now on.
+    pub(super) async fn check(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
+        let state = self.copies.read(permit, tag).await;
+        let resolved = self.lookups.check(permit, &state).await?;
+        self.record_route(permit, &state, resolved.upstream);
+        Ok(resolved)
+    }
+
     /// Records that the registry serves a copy that it has not fetched itself, so that it still does after a restart.
     fn record_route(&self, permit: &Permit, state: &TagState, upstream: UpstreamId) {
         let (registry, mut not_here) = (permit.registry_id(), Vec::new());

@@ -13,8 +13,10 @@ use tracing::warn;
 use super::cached_copy::{CachedCopies, CachedCopy, TagState};
 use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
 use super::tag_request::{TagRequest, TagResult};
+use crate::concurrency::Requesters;
 use crate::fetch::error::FetchError;
 use crate::fetch::in_order::{NamedBy, ask_in_order, may_be_skipped, unless_delivered};
+use crate::fetch::manifests::entry_of;
 use crate::policy::Permit;
 use crate::single_flight::SingleFlight;
 use crate::upstream::deadline::Deadline;
@@ -44,6 +46,18 @@ impl UpstreamLookups {
             look_up(first, &Deadline::of(&requesters, timeout)).await
         };
         joined_result(self.running.run_for(requester, key, run).await)
+    }
+
+    /// Looks up a tag without earlier answers. It joins no running lookup, which may have asked before the tag moved.
+    pub(super) async fn check(&self, permit: &Permit, state: &TagState) -> ResolveResult {
+        for (view, _) in &state.upstreams {
+            let entry = entry_of(view, permit.repository(), Reference::Tag(state.tag.clone()));
+            self.copies.metadata.failures.forget_tag(&entry);
+        }
+        // No confirmation counts, not even one by a gateway whose clock is ahead.
+        let first =
+            TagRequest { copies: &self.copies, permit, state, position: 0, newer_than: Some(Timestamp(u64::MAX)) };
+        look_up(first, &Deadline::of(&Requesters::new(permit.requester()), self.timeout)).await
     }
 
     /// The upstream that a lookup would send its first request to.

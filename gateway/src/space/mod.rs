@@ -321,7 +321,7 @@ impl SpaceManager {
         EvictObjects {
             region: self.session.region().clone(),
             live_bytes,
-            protected: self.settings.protected_images.clone(),
+            protected: self.snapshots.current().protected(&self.settings.protected_images),
             selected: Vec::new(),
             forget_protected: false,
             divided_bytes: Some(live_bytes),

@@ -3,8 +3,11 @@
 use reqwest::{Method, StatusCode};
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Fault, Kind};
+use roadstead_proto::domain::command::Command;
+use roadstead_proto::domain::upstream::UpstreamSettings;
+use roadstead_proto::meta::MetaStore as _;
 
-use crate::world::{Answer, World, blob, manifest};
+use crate::world::{Answer, World, blob, eventually, manifest};
 
 /// Two upstreams with different images under the same name. The second one is called `second.example`.
 async fn two_upstreams() -> (World, Image, Image) {
@@ -126,4 +129,43 @@ async fn tags_of_a_namespace_are_revalidated_and_served_stale() {
     let answer = bare(&world, Method::GET, &path).await;
     assert_eq!((answer.status, answer.digest().as_str()), (StatusCode::OK, second.digest()));
     assert!(answer.header("cache-status").contains("detail=server_error"), "{}", answer.header("cache-status"));
+}
+
+#[tokio::test]
+async fn an_upstream_serves_the_registry_that_it_stands_for() {
+    let (world, _, second) = two_upstreams().await;
+    let path = format!("{}?ns=docker.io", manifest("library/demo", "1"));
+    let refused = world.get(&path).await;
+    assert!(refused.message().contains("--stands-for docker.io"), "{}", refused.message());
+    assert!(world.counted("roadstead_mirror_requests_refused_total", "namespace=\"docker.io\"").await);
+
+    let upstream = world.configuration().await.upstreams.remove(1);
+    let settings = UpstreamSettings { stands_for: "docker.io".parse().ok(), ..upstream.settings };
+    world.meta.propose(Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: None }).await.unwrap();
+    eventually("the gateway knows the setting", async || world.get(&path).await.status == StatusCode::OK).await;
+    assert_eq!(bare(&world, Method::GET, &path).await.digest(), second.digest());
+}
+
+#[tokio::test]
+async fn the_only_upstream_of_a_registry_serves_docker_hub_by_its_path() {
+    let image = Image::builder(1).layers(&[100]).build();
+    let path = |namespace: &str| format!("{}?ns={namespace}", manifest("library/demo", "1"));
+    for (stands_for, expected) in [(None, StatusCode::OK), ("quay.io".parse().ok(), StatusCode::NOT_FOUND)] {
+        let world = World::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for).await;
+        world.upstream().push("library/demo", "1", &image);
+        let answer = world.get(&path("docker.io")).await;
+        assert_eq!((answer.status, answer.header("oci-namespace") == "docker.io"), (expected, expected.is_success()));
+        assert_eq!(world.get(&path("ghcr.io")).await.status, StatusCode::NOT_FOUND);
+        assert_eq!(bare(&world, Method::GET, &path("docker.io")).await.status, StatusCode::NOT_FOUND);
+    }
+}
+
+#[tokio::test]
+async fn a_missing_name_of_one_word_at_a_mirror_points_to_library() {
+    for (stands_for, has_hint) in [("docker.io", true), ("quay.io", false)] {
+        let world =
+            World::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for.parse().ok()).await;
+        let message = world.get(&manifest("redis", "7")).await.message();
+        assert_eq!(message.contains("official images of Docker Hub are under library/"), has_hint, "{message}");
+    }
 }

@@ -116,3 +116,26 @@ async fn an_allow_rule_denies_all_other_images() {
     assert_eq!(denied.message(), "team/a:x may not be pulled: no rule of upstream `first` allows it");
     assert_eq!(world.get("team/a/tags/list").await.status.as_u16(), 403);
 }
+
+#[tokio::test]
+async fn one_word_in_a_rule_is_an_official_image_at_a_mirror_of_docker_hub_only() {
+    let allow = |image| Rule { effect: Effect::Allow, ..deny(image, None, None) };
+    for (stands_for, denied) in [("docker.io".parse().ok(), [true, true, true]), (None, [true, false, false])] {
+        let rules = vec![
+            allow("**"),
+            allow("library/*"),
+            deny("tool", None, None),
+            deny("docker.io/library/redis", None, None),
+        ];
+        let world = World::with(vec![registry::Config::default()], |settings| {
+            settings[0].rules = Rules::new(rules).unwrap();
+            settings[0].stands_for = stands_for;
+        })
+        .await;
+        for (repository, is_denied) in ["tool", "library/tool", "library/redis"].into_iter().zip(denied) {
+            world.upstream().push(repository, "1", &image(1));
+            let expected = if is_denied { 403 } else { 200 };
+            assert_eq!(world.get(&manifest(repository, "1")).await.status.as_u16(), expected, "{repository}");
+        }
+    }
+}

@@ -230,7 +230,8 @@ impl ImageFilter {
     pub fn matches(&self, repository: &str, suffix: &str) -> bool {
         match &self.kind {
             ImageFilterKind::Pattern(pattern) => {
-                pattern.matches(repository) || pattern.matches(&format!("{repository}{suffix}"))
+                let mut names = [Some(repository), repository.strip_prefix("library/")].into_iter().flatten();
+                names.any(|name| pattern.matches(name) || pattern.matches(&format!("{name}{suffix}")))
             }
             ImageFilterKind::Suffix => {
                 let reference = format!("{repository}{suffix}");

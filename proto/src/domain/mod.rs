@@ -14,9 +14,11 @@
 //! | `fleet` | what gateways report with a keep-alive, and how rate limits reported by several gateways are merged |
 //! | `identity` | sign-in of CI jobs: identity providers, claim rules, GitLab project rules and which of those wins |
 //! | `image` | valid repository names, tags and references, with the error texts for invalid ones |
+//! | `image_reference` | images as people name them: hosts, pasted pull commands, when one word means `library/…` |
 //! | `lease` | lifetime of a session (3 s), interval of keep-alives (1 s), what a lease covers, its request and result |
 //! | `limits` | shared maximum sizes and counts, timeouts and defaults: tag validity, stale period, blob size, free space |
 //! | `media` | media types: which of them are manifests, and the `Accept` header for manifests |
+//! | `namespace` | names of registries such as `docker.io`, and the other names of Docker Hub |
 //! | `object` | stored objects: the space that they take, live and retired ones, patterns of protected images |
 //! | `outcome` | the result of each command, and the changes that gateways are notified of |
 //! | `pattern` | the wildcards `*` and `**`: what a pattern matches, and which of two patterns is more specific |
@@ -50,9 +52,11 @@ pub mod epoch;
 pub mod fleet;
 pub mod identity;
 pub mod image;
+pub mod image_reference;
 pub mod lease;
 pub mod limits;
 pub mod media;
+pub mod namespace;
 pub mod object;
 pub mod outcome;
 pub mod pattern;

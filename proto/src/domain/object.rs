@@ -231,6 +231,13 @@ impl ProtectedImages {
         self.image.matches(repository)
     }
 
+    /// What the pattern means at an upstream of its owner, if that is not what it says. See [`ImagePattern::at`].
+    pub fn at(&self, group: &Group, upstream: &Upstream) -> Option<Self> {
+        self.owner.as_ref().filter(|owner| owner.has(group, upstream))?;
+        let image = self.image.at(&upstream.settings.namespaces().collect::<Vec<_>>())?;
+        Some(Self { owner: Some(ImageOwner::Upstream(upstream.id.to_string())), image, tag: self.tag.clone() })
+    }
+
     /// Whether it protects all content of the repositories that it applies to.
     pub fn is_whole_repository(&self) -> bool {
         self.tag.is_none()

@@ -10,6 +10,11 @@
 //!
 //! If no rule matches, the image is allowed, unless there is an `allow` rule: then it is denied.
 //!
+//! # Names
+//!
+//! A pattern names images as `docker pull` does: at Docker Hub, `nginx` and `docker.io/library/nginx` are `library/nginx`, and as
+//! specific. See [`ImagePattern::at`].
+//!
 //! # Digests
 //!
 //! A digest has no tag. A rule without a tag applies to digests too. A rule for tags that *allows* also allows the digests of its
@@ -21,6 +26,7 @@ use std::str::FromStr;
 
 use super::image::{Reference, RepositoryName, Tag};
 use super::limits;
+use super::namespace::Namespace;
 use super::pattern::{Pattern, PatternError, PatternInput, Specificity};
 
 /// Most patterns of images that an upstream owns. Each is evaluated on every pull.
@@ -37,7 +43,11 @@ pub enum Effect {
 
 /// A pattern of repository names.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct ImagePattern(Pattern);
+pub struct ImagePattern {
+    written: Pattern,
+    /// What it means at an upstream, if that differs.
+    qualified: Option<Pattern>,
+}
 
 /// A pattern of tags.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -101,12 +111,41 @@ pub struct RuleVerdict {
 impl ImagePattern {
     /// The pattern as written.
     pub fn as_str(&self) -> &str {
-        self.0.as_str()
+        self.written.as_str()
     }
 
     /// Whether it matches a repository.
     pub fn matches(&self, repository: &RepositoryName) -> bool {
-        self.0.matches(repository.as_str())
+        self.matches_input(&PatternInput::new(repository.as_str()))
+    }
+
+    /// What the pattern means at an upstream of these registries, if that is not what it says: it has no host of them, and one
+    /// word is below `library/` at Docker Hub.
+    pub fn at(&self, namespaces: &[Namespace]) -> Option<Self> {
+        let is_served = |host: &str| {
+            Namespace::host(host).is_ok_and(|host| namespaces.iter().any(|own| own.is_same_registry(&host)))
+        };
+        let written = self.as_str();
+        let name = written.split_once('/').filter(|(host, _)| is_served(host)).map_or(written, |(_, name)| name);
+        let is_one_word = !name.contains('/') && !name.contains("**");
+        if is_one_word && namespaces.iter().any(Namespace::is_docker_hub) {
+            return format!("library/{name}").parse().ok();
+        }
+        name.parse().ok().filter(|_| name != written)
+    }
+
+    /// It continues to match as written, because some mirrors accept both names.
+    fn qualify(&mut self, namespaces: &[Namespace]) {
+        self.qualified = self.at(namespaces).map(|pattern| pattern.written);
+    }
+
+    fn matches_input(&self, repository: &PatternInput<'_>) -> bool {
+        self.written.matches_input(repository)
+            || self.qualified.as_ref().is_some_and(|full| full.matches_input(repository))
+    }
+
+    fn specificity(&self) -> Specificity {
+        self.qualified.as_ref().unwrap_or(&self.written).specificity()
     }
 }
 
@@ -119,7 +158,7 @@ impl FromStr for ImagePattern {
         if text.starts_with('/') || text.ends_with('/') || text.contains("//") {
             return Err(PatternError::Character);
         }
-        Pattern::parse(text, limits::REPOSITORY_NAME_MAX, allowed).map(Self)
+        Pattern::parse(text, limits::REPOSITORY_NAME_MAX, allowed).map(|written| Self { written, qualified: None })
     }
 }
 
@@ -141,6 +180,10 @@ impl OwnedImages {
     /// The patterns.
     pub fn patterns(&self) -> &[ImagePattern] {
         &self.0
+    }
+
+    pub(super) fn qualify(&mut self, namespaces: &[Namespace]) {
+        self.0.iter_mut().for_each(|pattern| pattern.qualify(namespaces));
     }
 
     /// Whether the upstream owns other images only, and so is not asked for this one.
@@ -207,6 +250,10 @@ impl Rules {
         if rules.len() > limits::RULES_MAX { Err(TooManyRules) } else { Ok(Self(rules)) }
     }
 
+    pub(super) fn qualify(&mut self, namespaces: &[Namespace]) {
+        self.0.iter_mut().for_each(|rule| rule.image.qualify(namespaces));
+    }
+
     /// The rules, in the given order.
     pub fn as_slice(&self) -> &[Rule] {
         &self.0
@@ -257,7 +304,7 @@ impl Rule {
             (Some(pattern), Some(tag)) => pattern.0.matches_input(tag),
             (Some(_), None) => self.effect == Effect::Allow,
         };
-        matches_tag && self.image.0.matches_input(repository)
+        matches_tag && self.image.matches_input(repository)
     }
 
     fn weight(&self) -> Weight {
@@ -266,7 +313,7 @@ impl Rule {
             Some(pattern) if pattern.0.is_exact() => TagWeight::One,
             Some(pattern) => TagWeight::Some(pattern.0.specificity()),
         };
-        (self.image.0.specificity(), tag, self.effect == Effect::Deny)
+        (self.image.specificity(), tag, self.effect == Effect::Deny)
     }
 }
 

@@ -192,3 +192,21 @@ proptest! {
         prop_assert_eq!(decision(&forwards, &pulled).0, decision(&backwards, &pulled).0);
     }
 }
+
+#[test]
+fn a_pattern_means_at_an_upstream_what_it_means_to_docker_pull() {
+    for (registry, written, meant) in [
+        ("docker.io", "nginx", Some("library/nginx")),
+        ("docker.io", "py*", Some("library/py*")),
+        ("docker.io", "docker.io/nginx", Some("library/nginx")),
+        ("registry-1.docker.io", "docker.io/library/**", Some("library/**")),
+        ("docker.io", "**", None),
+        ("docker.io", "quay.io/team/app", None),
+        ("quay.io", "quay.io/team/app", Some("team/app")),
+        ("internal.example", "tool", None),
+        ("internal.example", "docker.io/**", None),
+    ] {
+        let at = written.parse::<ImagePattern>().unwrap().at(&[registry.parse().unwrap()]);
+        assert_eq!(at.as_ref().map(ImagePattern::as_str), meant, "{written} at {registry}");
+    }
+}

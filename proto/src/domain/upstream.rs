@@ -10,6 +10,7 @@ use url::Url;
 use super::epoch::Epoch;
 use super::image::{NameError, RepositoryName};
 use super::limits;
+use super::namespace::Namespace;
 use super::registry::{GroupId, UpstreamId};
 use super::rule::{self, OwnedImages, Rules};
 use super::secret::SealedSecret;
@@ -103,6 +104,11 @@ impl UpstreamUrl {
     pub fn registry_host(&self) -> Option<String> {
         let host = self.url.host_str().filter(|_| self.repository_prefix.is_none() && self.url.path() == "/")?;
         Some(self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
+    }
+
+    /// The same as a namespace.
+    pub fn namespace(&self) -> Option<Namespace> {
+        self.registry_host()?.parse().ok()
     }
 
     /// Whether this is Docker Hub, whose official images live under `library/`.
@@ -317,9 +323,33 @@ pub struct UpstreamSettings {
     pub owns: OwnedImages,
     /// Certificate authorities (PEM) that are trusted for this upstream, besides those of the gateway.
     pub ca: Option<Arc<str>>,
+    /// The registry that it is a mirror of.
+    pub stands_for: Option<Namespace>,
 }
 
 impl UpstreamSettings {
+    /// The registries whose images it has: the one that it stands for, its name if that is a host, and its address.
+    pub fn namespaces(&self) -> impl Iterator<Item = Namespace> {
+        [self.stands_for.clone(), Namespace::host(&self.name).ok(), self.url.namespace()].into_iter().flatten()
+    }
+
+    /// Whether it has the images of this registry.
+    pub fn serves(&self, namespace: &Namespace) -> bool {
+        self.namespaces().any(|own| own.is_same_registry(namespace))
+    }
+
+    /// Whether it is Docker Hub or a mirror of it.
+    pub fn is_docker_hub(&self) -> bool {
+        self.namespaces().any(|own| own.is_docker_hub())
+    }
+
+    /// Lets its rules and owned names match what they mean at this upstream. See [`ImagePattern::at`](rule::ImagePattern::at).
+    pub fn qualify_patterns(&mut self) {
+        let namespaces: Vec<Namespace> = self.namespaces().collect();
+        self.rules.qualify(&namespaces);
+        self.owns.qualify(&namespaces);
+    }
+
     /// The registry and credentials that the upstream is fetched with.
     pub fn source(&self) -> SourceId {
         let credential = self.credentials.as_ref().map(|credentials| credentials.id).unwrap_or_default();
@@ -387,6 +417,7 @@ impl UpstreamSettings {
             rules: Rules::default(),
             owns: OwnedImages::default(),
             ca: None,
+            stands_for: None,
         }
     }
 }

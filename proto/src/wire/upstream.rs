@@ -80,6 +80,7 @@ impl Record for UpstreamSettings {
             rules: rules_to(&self.rules),
             owns: self.owns.patterns().iter().map(|pattern| pattern.as_str().to_owned()).collect(),
             ca: self.ca.as_deref().map(str::to_owned),
+            stands_for: self.stands_for.as_ref().map(ToString::to_string),
         }
     }
 
@@ -105,6 +106,11 @@ impl Record for UpstreamSettings {
             rules: rules_from(m.rules)?,
             owns: OwnedImages::parse(&m.owns).map_err(|_| DecodeError::field(NAME, "owns"))?,
             ca: m.ca.map(Into::into),
+            stands_for: m
+                .stands_for
+                .map(|name| name.parse())
+                .transpose()
+                .map_err(|_| DecodeError::field(NAME, "stands_for"))?,
         })
     }
 }

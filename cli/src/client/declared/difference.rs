@@ -124,6 +124,12 @@ pub(super) fn settings(
                 number => format!("{number} certificates"),
             }
         }),
+        stands_for: difference.field(
+            "stands_for",
+            &current.stands_for.clone().unwrap_or_default(),
+            desired.stands_for.as_ref(),
+            String::clone,
+        ),
         rules: difference.rules(&current.rules, desired.rules.as_ref()),
     }
 }

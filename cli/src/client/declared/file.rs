@@ -156,6 +156,7 @@ fn registry(table: RegistryTable) -> Result<Registry, String> {
 
 fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Upstream, String> {
     let object = format!("upstream `{}`", shown(&table.name));
+    let stands_for = table.namespace().map_err(|error| format!("`stands_for` of {object} {error}"))?;
     let ca = table.read_ca().map_err(|error| format!("`ca` of {object}: {}", sentence(&error)))?;
     if table.password.is_some() {
         return Err(format!(
@@ -189,6 +190,7 @@ fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) 
     OwnedImages::parse(table.owns.as_deref().unwrap_or_default())
         .map_err(|error| format!("`owns` of {object}: {error}"))?;
     let settings = FullUpstreamFields {
+        stands_for: table.stands_for.is_some().then(|| stands_for.map(|name| name.to_string()).unwrap_or_default()),
         common: UpstreamFields { description: table.description, ..UpstreamFields::default() },
         validity_seconds: seconds("cache_validity", table.cache_validity)?,
         stale_if_error_seconds: seconds("stale_if_error", table.stale_if_error)?,

@@ -53,6 +53,7 @@ fn upstream(text: &mut String, upstream: &FullUpstream, group: &str) {
     line(text, "group", group);
     line(text, "name", upstream.name());
     line(text, "url", &upstream.common.url);
+    line(text, "stands_for", upstream.stands_for.as_deref().unwrap_or_default());
     line(text, "description", upstream.common.description.as_deref().unwrap_or_default());
     line(text, "cache_validity", &span(upstream.validity_seconds));
     line(text, "stale_if_error", &span(upstream.stale_if_error_seconds));

@@ -124,6 +124,7 @@ fn an_export_is_readable() {
 group = \"default\"
 name = \"hub\"
 url = \"https://registry-1.docker.io\"
+stands_for = \"\"
 description = \"\"
 cache_validity = \"24h\"
 stale_if_error = \"168h\"

@@ -7,6 +7,11 @@ use serde_json::{Value, json};
 
 use super::{Address, ConfigurationSnippet, HUB, MirrorState};
 
+/// Earlier engines do not start with a mirror whose address has a path.
+pub(super) const MIRROR_PATH_SINCE: u32 = 25;
+/// Earlier engines send no `?ns=docker.io` to a mirror, unless they are configured to use containerd's image store.
+pub(super) const NAMES_REGISTRY_SINCE: u32 = 29;
+
 pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState {
     let Some(settings) = settings else {
         return MirrorState::Elsewhere("it has no /etc/docker/daemon.json".to_owned());
@@ -27,10 +32,10 @@ pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState 
     })
 }
 
-/// Docker Engine before version 25 does not start with a mirror whose address has a path.
-pub(super) fn takes_mirrors_with_a_path(program: &Path) -> bool {
+/// Whether the engine has at least this major version. An unknown version counts as current.
+pub(super) fn is_at_least(program: &Path, version: u32) -> bool {
     let said = Command::new(program).arg("--version").output().map(|output| output.stdout).unwrap_or_default();
-    major_version(&String::from_utf8_lossy(&said)).is_none_or(|major| major >= 25)
+    major_version(&String::from_utf8_lossy(&said)).is_none_or(|major| major >= version)
 }
 
 /// Parses the output `Docker version 20.10.24+dfsg1, build 297e128`.

@@ -156,10 +156,22 @@ impl Runtime {
         }
     }
 
+    /// Whether the client tells a mirror which registry it means, by `?ns=`.
+    pub(super) fn names_registry(self, program: &Path) -> bool {
+        match self {
+            Self::Docker => docker::is_at_least(program, docker::NAMES_REGISTRY_SINCE),
+            Self::Podman => false,
+            Self::Containerd => true,
+        }
+    }
+
     /// Generates the configuration. `program` is the client's executable, whose version can matter.
     pub(super) fn paste(self, address: &Address, program: Option<&Path>) -> ConfigurationSnippet {
         match self {
-            Self::Docker => docker::paste(address, program.is_none_or(docker::takes_mirrors_with_a_path)),
+            Self::Docker => docker::paste(
+                address,
+                program.is_none_or(|program| docker::is_at_least(program, docker::MIRROR_PATH_SINCE)),
+            ),
             Self::Podman => podman::paste(address),
             Self::Containerd => containerd::paste(address),
         }

@@ -295,11 +295,12 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
     })
 }
 
-const COLUMNS: [Column<FullUpstream>; 11] = [
+const COLUMNS: [Column<FullUpstream>; 12] = [
     ("ID", |upstream| cell(upstream.common.id)),
     ("GROUP", |upstream| cell(upstream.common.group_id)),
     ("NAME", |upstream| cell(&upstream.common.name)),
     ("URL", |upstream| cell(&upstream.common.url)),
+    ("STANDS FOR", |upstream| optional(upstream.stands_for.as_ref())),
     ("USER", |upstream| optional(upstream.common.username.as_ref())),
     ("REGISTRIES", |upstream| joined(upstream.registry_upstreams.iter().map(|one| one.registry_id))),
     ("FRESH", |upstream| match upstream.validity_seconds {

@@ -43,6 +43,9 @@ pub(crate) struct Settings {
     /// File with certificate authorities (PEM) to trust for this upstream; '' removes them
     #[arg(long, value_name = "FILE")]
     upstream_ca: Option<String>,
+    /// The registry that this upstream is a mirror of, such as docker.io; '' removes it
+    #[arg(long, value_name = "REGISTRY")]
+    stands_for: Option<String>,
 }
 
 impl Settings {
@@ -67,6 +70,7 @@ impl Settings {
             rules: None,
             owns: is_given.then_some(owns),
             ca: self.upstream_ca.map(read_authorities).transpose()?,
+            stands_for: self.stands_for,
         })
     }
 }

@@ -170,3 +170,20 @@ async fn doctor_reports_no_error_for_data_that_a_reader_cannot_access() {
     assert_eq!(told.code, Some(0), "{told:?}");
     assert!(told.out.contains("--  pull") && told.out.contains("the client had the image already"), "{told:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_mirror_requests_that_no_upstream_stands_for() {
+    let console = Console::new().await;
+    console.does(&["upstream", "add", "other", "http://127.0.0.1:1", "--registry", "1"]);
+    console.does(&["upstream", "rules", "local", "--set", "deny docker.io/library/redis"]);
+    let url = format!("{}?ns=docker.io", console.manifest());
+    assert_eq!(console.world.status(&url).await, 404);
+    console.until(|| console.doctor(&[]).out.contains("clients pull images of docker.io past the cache")).await;
+    let told = console.doctor(&[]);
+    assert!(told.code == Some(1) && told.out.contains("matches only names that begin with docker.io/"), "{told:?}");
+
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    assert_eq!(console.world.status(&url).await, 200);
+    let told = console.doctor(&[]);
+    assert!(!told.out.contains("docker.io"), "{told:?}");
+}

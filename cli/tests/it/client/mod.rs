@@ -5,6 +5,7 @@
 //! | `console.rs` | runs commands against a server |
 //! | `refusals.rs` | error messages |
 //! | `nouns.rs` | registries, upstreams, tokens and caches |
+//! | `image_names.rs` | the names of images in all commands, and in the files of `cache warm` |
 //! | `login.rs` | `login`, and the credential helper of docker |
 //! | `declared.rs` | `apply` and `export` |
 //! | `doctor.rs` | `doctor` |
@@ -12,6 +13,7 @@
 mod console;
 mod declared;
 mod doctor;
+mod image_names;
 mod login;
 mod nouns;
 mod refusals;

@@ -213,7 +213,7 @@ async fn pulled_content_is_listed_until_it_is_deleted() {
     let error = console.fails(1, &["cache", "delete", "other/image", REPOSITORY, "another/image"]);
     assert!(error.contains("not cached: other/image, another/image;"), "{error}");
     assert_eq!(console.does(&["cache", "list", "local"]), "Nothing is cached.\n", "the others are deleted");
-    assert!(console.fails(1, &["cache", "delete", "No Image"]).contains("is neither an image"));
+    assert!(console.fails(1, &["cache", "delete", "No Image"]).contains("is no image"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -104,6 +104,7 @@ class Additions:
         rules: Optional[Sequence[Rule]] = None,
         owns: Optional[Sequence[str]] = None,
         ca: Optional[str] = None,
+        stands_for: Optional[str] = None,
     ) -> UpstreamSettings:
         """Creates an upstream with its settings and rules, as the last one of a registry.
 
@@ -123,6 +124,7 @@ class Additions:
             "rules": None if rules is None else list(rules),
             "owns": None if owns is None else list(owns),
             "ca": ca,
+            "stands_for": stands_for,
         }
         path = f"/api/v1/registries/{segment(registry_id)}/upstreams"
         return cast(UpstreamSettings, self._transport.json("POST", path, body=body))
@@ -152,6 +154,7 @@ class Additions:
         rules: Optional[Sequence[Rule]] = None,
         owns: Optional[Sequence[str]] = None,
         ca: Optional[str] = None,
+        stands_for: Optional[str] = None,
     ) -> UpstreamSettings:
         """Changes settings of an upstream.
 
@@ -160,6 +163,7 @@ class Additions:
         `stale` serves the cached copy for 24 more hours, `gone` stops serving it. `on_error` applies to a pull if the
         upstream fails: `stop` fails the pull, `next` continues with the next upstream. `rules` replaces all rules. `owns`
         has patterns of images that only this upstream is asked for. `ca` has certificate authorities (PEM) to trust for it in addition.
+        `stands_for` is the registry that it is a mirror of, such as `docker.io`; an empty text removes it.
         """
         body = {
             "validity_seconds": validity_seconds,
@@ -169,6 +173,7 @@ class Additions:
             "rules": None if rules is None else list(rules),
             "owns": None if owns is None else list(owns),
             "ca": ca,
+            "stands_for": stands_for,
         }
         path = f"/api/v1/upstreams/{segment(upstream_id)}"
         return cast(UpstreamSettings, self._transport.json("PATCH", path, body=body))
@@ -264,11 +269,13 @@ class Additions:
         image: Optional[str] = None,
         principal: Optional[str] = None,
         group_id: Optional[GroupId] = None,
+        failed: Optional[bool] = None,
     ) -> Iterator[AuditRecord]:
         """Iterates over the records of the audit log, newest first. Each page is fetched when it is needed.
 
-        `kind` is `pull` or `change`. `principal` filters by principal name (substring match). The server returns at most 10,000
-        records for one `end`. The iterator then raises `Invalid`; continue with an earlier `end`.
+        `kind` is `pull` or `change`. `principal` filters by principal name (substring match), `failed` keeps only pulls that
+        failed. The server returns at most 10,000 records for one `end`. The iterator then raises `Invalid`; continue with
+        an earlier `end`.
         """
         query: Query = {
             "from": _format_time(start),
@@ -279,6 +286,7 @@ class Additions:
             "image": image,
             "principal": principal,
             "group_id": group_id,
+            "failed": failed,
         }
         return self._transport.pages("/api/v1/audit", query=query, continuation=("X-Looked-Back-To", "to"))
 

@@ -161,6 +161,7 @@ class UpstreamSettings(UpstreamDetails):
     rules: List[Rule]
     owns: List[str]
     ca: Optional[str]
+    stands_for: Optional[str]
 
 
 class Token(TypedDict):

@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderValue};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::daily::{Day, ImageFilter};
+use roadstead_proto::domain::image_reference::without_registry;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::query::{self, Consistency, UsagePage};
@@ -73,7 +74,7 @@ fn span(call: &Call, from: Option<&str>, to: Option<&str>) -> Result<(Timestamp,
 }
 
 fn image(text: Option<&str>) -> Result<Option<ImageFilter>, ApiError> {
-    let text = text.filter(|text| !text.is_empty());
+    let text = text.map(without_registry).filter(|text| !text.is_empty());
     text.map(|text| text.parse().map_err(|_| ApiError::invalid("image"))).transpose()
 }
 
@@ -118,7 +119,7 @@ async fn list(call: Call, query: AuditQuery) -> Result<Reply, ApiError> {
         upstream: query.upstream_id,
         image: image(query.image.as_deref())?,
         principal: query.principal,
-        failed: false,
+        failed: query.failed.unwrap_or_default(),
     };
     let skip = usize::try_from(page.page - 1).unwrap_or(usize::MAX).saturating_mul(size);
     if skip.saturating_add(size) > limits::AUDIT_RECORDS_MAX {

@@ -9,6 +9,7 @@ use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{ContentAccess, Freshness, TagEntry};
 use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_proto::domain::image_reference::ImageReference;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::query::{Consistency, ContentQuery, ContentView, Grouping, UsageQuery};
@@ -19,19 +20,19 @@ use roadstead_proto::domain::upstream::Upstream;
 
 use super::pullers::who_may_pull;
 use crate::api::{
-    self, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Rule, Time, Verdict,
+    self, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Rule, Time, UNKNOWN_NAMESPACE,
+    Verdict,
 };
 use crate::audit;
 use crate::audit::read::{AuditFilter, AuditSearch};
 use crate::audit::record::{PullLine, RecordBody};
 use crate::auth::Principal;
-use crate::image_reference::parse_image;
 use crate::manage::endpoint::Endpoint;
 use crate::manage::error::ApiError;
 use crate::manage::reply::Reply;
 use crate::manage::request::Call;
 use crate::manage::serve::Route;
-use crate::meta::snapshot::{RegistryView, UpstreamView};
+use crate::meta::snapshot::{RegistryView, Snapshot, UpstreamView};
 use crate::policy::{self, Denial, Permit, PermitError, PullTarget};
 use crate::resolve::PullForecast;
 
@@ -68,28 +69,15 @@ struct Findings<'a> {
 }
 
 async fn explain(call: Call, ExplanationQuery { registry_id, image }: ExplanationQuery) -> Result<Reply, ApiError> {
-    let (repository, reference) = parse_image(&image).ok_or_else(|| {
-        ApiError::Malformed(
-            "image is invalid: write it as it is pulled below the registry, such as library/alpine:3.20".into(),
-        )
-    })?;
+    let named: ImageReference = image.parse().map_err(|error| ApiError::Malformed(format!("image {error}")))?;
+    let reference = named.reference_or_latest();
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, registry_id)?;
     // A pull uses the snapshot of this gateway, so the snapshot must include the configuration above.
     call.manage.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.manage.snapshots.current();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
-    let tag = reference.tag();
-    let target = PullTarget { registry: registry.id, namespace: None, repository: repository.clone(), tag };
-    let asker = Principal::Authenticated(call.caller.clone());
-    let permit = match policy::decide(&snapshot, &asker, target, call.manage.anonymous_pull.is_possible()) {
-        Ok(permit) => Ok(permit),
-        Err(PermitError::Rule(denial)) => Err(denial),
-        Err(PermitError::UnknownRegistry | PermitError::SignIn | PermitError::UnknownNamespace) => {
-            return Err(ApiError::NotFound);
-        }
-    };
-    let findings = find(&call, view, &repository, &reference, permit).await?;
+    let (repository, explained) = explain_name(&call, &snapshot, view, &named, &reference).await?;
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
     let last_failure = if may_see { last_failure(&call, &registry, &repository, &reference).await } else { None };
     let body = Explanation {
@@ -97,9 +85,42 @@ async fn explain(call: Call, ExplanationQuery { registry_id, image }: Explanatio
         needs_token: !policy::is_open(&registry, call.manage.anonymous_pull.is_possible()),
         who_may_pull: may_see.then(|| who_may_pull(&call, &configuration, registry.group)),
         last_failure,
-        ..findings.explained(&call)
+        ..explained
     };
     Reply::json(&body)
+}
+
+/// Explains the first meaning of a name that is cached, else its first meaning.
+async fn explain_name(
+    call: &Call,
+    snapshot: &Snapshot,
+    view: &RegistryView,
+    image: &ImageReference,
+    reference: &Reference,
+) -> Result<(RepositoryName, Explanation), ApiError> {
+    let asker = Principal::Authenticated(call.caller.clone());
+    let mut first = None;
+    for target in PullTarget::of_image(view, image, reference.tag()) {
+        let repository = target.repository.clone();
+        let named = target.namespace.and_then(|namespace| view.namespaces.get(namespace));
+        let permit = match policy::decide(snapshot, &asker, target, call.manage.anonymous_pull.is_possible()) {
+            Ok(permit) => Ok(permit),
+            Err(PermitError::Rule(denial)) => Err(denial),
+            Err(PermitError::UnknownNamespace) => {
+                let host = image.namespace.as_ref().map_or("", |namespace| namespace.as_str());
+                return Err(ApiError::field("image", format!("cannot be pulled: {UNKNOWN_NAMESPACE}{host}")));
+            }
+            Err(PermitError::UnknownRegistry | PermitError::SignIn) => return Err(ApiError::NotFound),
+        };
+        // A name with a host concerns only the upstream that serves the host.
+        let asked = named.map(|named| permit.as_ref().map_or(&**named, Permit::registry)).unwrap_or(view);
+        let explained = find(call, asked, &repository, reference, permit.clone()).await?.explained(call);
+        if explained.answered_by.is_some() {
+            return Ok((repository, explained));
+        }
+        first.get_or_insert((repository, explained));
+    }
+    first.ok_or(ApiError::NotFound)
 }
 
 /// How far back to search for a failed pull, and how long the search may take while the client waits.

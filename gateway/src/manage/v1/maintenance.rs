@@ -64,7 +64,7 @@ async fn find_garbage(manage: &Manage, fields: &GarbageFields, progress: &Progre
         let eviction = EvictObjects {
             region: manage.region.clone(),
             live_bytes,
-            protected: manage.protected_images.clone(),
+            protected: manage.snapshots.current().protected(&manage.protected_images),
             selected: Vec::new(),
             forget_protected: false,
             // Whatever is kept, protected images stay.

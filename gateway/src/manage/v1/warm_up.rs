@@ -1,6 +1,7 @@
 //! Downloads images before a client pulls them, now (WU1) or regularly (WU2 to WU4).
 
 use roadstead_proto::domain::command::{Command, UpdateRegistry};
+use roadstead_proto::domain::image_reference::ImageReference;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::registry::{Registry, WarmUp};
 use tracing::info;
@@ -16,7 +17,7 @@ use crate::manage::progress;
 use crate::manage::reply::Reply;
 use crate::manage::request::Call;
 use crate::manage::serve::Route;
-use crate::warm_up::{self, Platform, WarmUpError, WarmUpProgress};
+use crate::warm_up::{Platform, WarmUpError, WarmUpProgress, WarmUpRequest};
 
 const PATH: &str = "/api/v1/registries/{id}/warm_up";
 const EVERY_HOURS: u32 = 24;
@@ -61,28 +62,26 @@ async fn download(call: Call, fields: WarmUpFields) -> Result<Reply, ApiError> {
     let platforms = checked(&fields.images, fields.platforms.as_deref())?;
     let end = call.until_end();
     let body = progress::body_of(end, move |progress| async move {
-        let (warm_up, principal) = (&call.manage.warm_up, Principal::Authenticated(call.caller.clone()));
+        let warm_up = &call.manage.warm_up;
+        let request = WarmUpRequest {
+            principal: &Principal::Authenticated(call.caller.clone()),
+            anonymous_pull: call.manage.anonymous_pull.is_possible(),
+            registry,
+            platforms: &platforms,
+        };
         let mut stored = Vec::new();
-        for image in fields.images {
-            let found = warm_up.find(&principal, registry, &image, call.manage.anonymous_pull.is_possible());
-            let downloaded = match &found {
-                Ok((permit, reference)) => {
-                    let report = |state| progress.report(&warmed(&image, &state, false));
-                    warm_up.image(permit, reference, &platforms, report).await
+        for name in fields.images {
+            match warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await {
+                Ok(image) => {
+                    progress.send(&warmed(&name, &image.progress, true)).await;
+                    stored.push((name, image));
                 }
-                Err(error) => Err(error.clone()),
-            };
-            match downloaded {
-                Ok(state) => {
-                    progress.send(&warmed(&image, &state, true)).await;
-                    stored.extend(found.map(|(permit, _)| (permit, state, image)));
-                }
-                Err(error) => progress.send(&failed(&call, image, &error)).await,
+                Err(error) => progress.send(&failed(&call, name, &error)).await,
             }
         }
-        for (permit, state, image) in stored {
-            if warm_up.is_deleted(&permit, &state).await {
-                progress.send(&failed(&call, image, &WarmUpError::Deleted)).await;
+        for (name, image) in stored {
+            if warm_up.is_deleted(&image).await {
+                progress.send(&failed(&call, name, &WarmUpError::Deleted)).await;
             }
         }
     });
@@ -103,8 +102,7 @@ fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage
 fn failed(call: &Call, image: String, error: &WarmUpError) -> WarmedImage {
     info!(request = ?call.request, image, error = error.detail(), "an image could not be downloaded");
     let error = if call.caller.role == Role::Admin { error.detail() } else { error.to_string() };
-    let error = Some(error);
-    WarmedImage { image, digest: None, bytes: 0, stored_bytes: 0, is_complete: false, error }
+    WarmedImage::failed(image, error)
 }
 
 fn reply(registry: &Registry) -> Result<Reply, ApiError> {
@@ -127,7 +125,7 @@ async fn change(call: &Call, warm_up: Option<WarmUp>) -> Result<Registry, ApiErr
 async fn schedule(call: Call, fields: ScheduledWarmUpFields) -> Result<Reply, ApiError> {
     let ScheduledWarmUpFields { warm_up: WarmUpFields { images, platforms: texts }, every_hours } = fields;
     let platforms = checked(&images, texts.as_deref())?.iter().map(ToString::to_string).collect();
-    if let Some(image) = images.iter().find(|image| warm_up::parse(image).is_err()) {
+    if let Some(image) = images.iter().find(|image| image.parse::<ImageReference>().is_err()) {
         return Err(ApiError::field("images", format!("{image:?} is no image reference")));
     }
     let every_hours = every_hours.unwrap_or(EVERY_HOURS);

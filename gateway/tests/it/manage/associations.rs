@@ -103,3 +103,26 @@ async fn an_admin_shares_an_upstream_with_another_group() {
     let confirmed = json!({ "registry_id": 2, "upstream_id": 1, "open_shared_upstreams": true });
     assert_eq!(office.admin().post(path, confirmed).await.status, 201);
 }
+
+#[tokio::test]
+async fn only_an_admin_changes_what_a_shared_upstream_stands_for() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/upstreams/1";
+    let reason = "is not a registry name: expected a host such as docker.io, optionally with a port";
+    office.maintainer().patch(path, json!({ "stands_for": "hub" })).await.refused("stands_for", reason);
+    assert_eq!(
+        office.maintainer().patch(path, json!({ "stands_for": "Docker.io" })).await.body["stands_for"],
+        "docker.io"
+    );
+    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    let mirrors = office.other_maintainer().get("/api/v1/registries/2").await.body["mirrors"].clone();
+    assert!(mirrors.as_array().unwrap().contains(&json!("docker.io")), "{mirrors}");
+
+    let reason = "can only be changed by an admin, because other groups use this upstream";
+    office.maintainer().patch(path, json!({ "stands_for": "quay.io" })).await.refused("stands_for", reason);
+    assert_eq!(
+        office.maintainer().patch(path, json!({ "stands_for": "docker.io", "on_error": "next" })).await.status,
+        200
+    );
+    assert_eq!(office.admin().patch(path, json!({ "stands_for": "" })).await.body["stands_for"], json!(null));
+}

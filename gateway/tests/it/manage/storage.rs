@@ -253,3 +253,21 @@ fn layers(storage: &Value) -> Vec<(u64, u64)> {
     let uses = storage["uses"].as_array().unwrap();
     uses.iter().map(|one| (rounded(&one["bytes"]), rounded(&one["shared_bytes"]))).collect()
 }
+
+#[tokio::test]
+async fn one_word_protects_an_official_image_at_a_mirror_of_docker_hub() {
+    let mut world = crate::world::World::start().await;
+    world.storage.protected_images = vec!["group default nginx:1".parse().unwrap()];
+    world.restart().await;
+    let office = ManagementWorld::over(world).await;
+    let image = Image::builder(1).layers(&[300_000]).build();
+    office.world.upstream().push("library/nginx", "1", &image);
+    pull(&office.world, "library/nginx", &image).await;
+    let would_evict = async || {
+        let reply = office.admin().post("/api/v1/storage/gc", json!({ "dry_run": true, "keep_bytes": 0 })).await;
+        reply.body.as_array().unwrap().last().unwrap()["evicted_bytes"].as_u64().unwrap()
+    };
+    eventually("the image could be evicted", async || would_evict().await > 300_000).await;
+    office.admin().patch("/api/v1/upstreams/1", json!({ "stands_for": "docker.io" })).await;
+    eventually("the image is protected", async || would_evict().await == 0).await;
+}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::{Form, Image};
+use roadstead_loadtest::image::{Form, Image, Manifest};
 use roadstead_loadtest::index::Index;
 use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::clock::Clock as _;
@@ -53,6 +53,85 @@ async fn a_warm_image_is_pulled_without_the_upstream() {
         assert_eq!((pulled.digest().as_str(), pulled.header("cache-status")), (layer.digest(), "roadstead; hit"));
     }
     assert_eq!(upstream.counters().total(), before);
+}
+
+/// The last line of a warm-up of one image.
+async fn warm_up(office: &ManagementWorld, image: &str) -> Value {
+    last(&office.maintainer().post(PATH, json!({ "images": [image] })).await.body, image).clone()
+}
+
+/// An index whose entries state no platform.
+fn index_without_platforms(entry: &Manifest) -> Manifest {
+    let media_type = "application/vnd.oci.image.index.v1+json";
+    let entry = json!({ "mediaType": entry.media_type(), "digest": entry.digest(), "size": entry.bytes().len() });
+    Manifest::raw(media_type, json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": [entry] }).to_string())
+}
+
+#[tokio::test]
+async fn a_warm_up_checks_a_fresh_tag_and_one_that_was_just_missing() {
+    let office = ManagementWorld::open().await;
+    let world = &office.world;
+    assert_eq!(world.get(&manifest("team/app", "1")).await.status, 404);
+    for seed in [1, 2] {
+        let image = Image::builder(seed).layers(&[300_000]).build();
+        world.upstream().push("team/app", "1", &image);
+        assert_eq!(warm_up(&office, "team/app:1").await["digest"], image.digest());
+        assert_eq!(world.upstream().counters().blob_gets(image.layers()[0].digest()), 1);
+        assert_eq!(world.get(&manifest("team/app", "1")).await.digest(), image.digest());
+    }
+}
+
+#[tokio::test]
+async fn a_tag_that_its_upstream_does_not_confirm_is_not_reported_as_warm() {
+    let office = ManagementWorld::open().await;
+    let image = Image::builder(1).layers(&[300_000]).build();
+    office.world.upstream().push("team/app", "1", &image);
+    office.world.get(&manifest("team/app", "1")).await;
+    office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::ManifestHead)]);
+    let line = warm_up(&office, "team/app:1").await;
+    assert!(line["error"].as_str().unwrap().contains("has not confirmed the tag"), "{line}");
+    assert_eq!(office.world.upstream().counters().blob_gets(image.layers()[0].digest()), 1, "clients get this image");
+}
+
+#[tokio::test]
+async fn indexes_without_platforms_and_nested_ones_are_followed() {
+    let office = ManagementWorld::open().await;
+    let upstream = office.world.upstream();
+    let [plain, nested, other] = [(1, "amd64"), (2, "amd64"), (3, "arm64")]
+        .map(|(seed, architecture)| Image::builder(seed).platform("linux", architecture).layers(&[1000]).build());
+    let inner = Index::new(Form::Oci, vec![nested.clone(), other.clone()]);
+    upstream.push("team/app", "image", &plain);
+    upstream.push("team/app", "inner", &inner);
+    upstream.push("team/app", "plain", &index_without_platforms(plain.manifest()));
+    upstream.push("team/app", "nested", &index_without_platforms(inner.manifest()));
+    for tag in ["plain", "nested"] {
+        assert_eq!(warm_up(&office, &format!("team/app:{tag}")).await["is_complete"], true, "{tag}");
+    }
+    let downloads = [plain, nested, other].map(|image| upstream.counters().blob_gets(image.layers()[0].digest()));
+    assert_eq!(downloads, [1, 1, 0]);
+}
+
+#[tokio::test]
+async fn a_manifest_without_known_content_is_not_reported_as_warm() {
+    let office = ManagementWorld::open().await;
+    let empty = Manifest::raw("application/vnd.oci.image.index.v1+json", r#"{"schemaVersion":2,"manifests":[]}"#);
+    office.world.upstream().push("team/app", "1", &empty);
+    let line = warm_up(&office, "team/app:1").await;
+    assert!(line["error"].as_str().unwrap().contains("names neither layers nor further manifests"), "{line}");
+}
+
+#[tokio::test]
+async fn a_scheduled_warm_up_counts_what_fails_and_goes_on() {
+    let office = ManagementWorld::open().await;
+    let [old, new] = [1, 2].map(|seed| Image::builder(seed).layers(&[1000]).build());
+    office.world.upstream().push("team/app", "1", &old);
+    office.world.get(&manifest("team/app", "1")).await;
+    office.world.upstream().push("team/app", "1", &new);
+    office.maintainer().put(PATH, json!({ "images": ["team/gone:1", "team/app:1"] })).await;
+    let counted = async |outcome| office.world.counted("roadstead_scheduled_warm_ups_total", outcome).await;
+    eventually("the warm-up has ended", async || counted("outcome=\"stored\"").await).await;
+    assert!(counted("outcome=\"failed\"").await);
+    assert_eq!(office.world.get(&manifest("team/app", "1")).await.digest(), new.digest());
 }
 
 #[tokio::test]
@@ -118,9 +197,9 @@ async fn only_the_requested_platforms_are_downloaded() {
     let image = json!(["team/app:1"]);
     office.maintainer().post(PATH, json!({ "images": image })).await;
     assert_eq!((gets(&amd), gets(&arm)), (1, 0));
-    let lines = office.maintainer().post(PATH, json!({ "images": image, "platforms": ["linux/arm64"] })).await;
-    assert_eq!((gets(&amd), gets(&arm)), (1, 1), "{:?}", lines.body);
-    let lines = office.maintainer().post(PATH, json!({ "images": image, "platforms": ["linux/s390x"] })).await;
+    let lines =
+        office.maintainer().post(PATH, json!({ "images": image, "platforms": ["linux/s390x", "linux/arm64"] })).await;
+    assert_eq!((gets(&amd), gets(&arm)), (1, 1), "a missing platform does not stop the others");
     assert_eq!(last(&lines.body, "team/app:1")["error"], "the image has no manifest for linux/s390x");
 }
 

@@ -146,6 +146,8 @@ pub struct UpstreamSettings {
     /// PEM
     #[prost(string, optional, tag = "11")]
     pub ca: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "12")]
+    pub stands_for: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Upstream {

@@ -139,6 +139,7 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
             rules,
             owns,
             ca: next.then(|| "pem".into()),
+            stands_for: gone.then(|| "quay.io".parse().expect("a host")),
         },
     )
 }

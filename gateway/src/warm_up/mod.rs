@@ -2,29 +2,38 @@
 //!
 //! A warm-up finds content as a pull does, but sends it to no client. It begins a download only while few others are running, so
 //! that clients come first.
+//!
+//! | file | what it decides or holds |
+//! |---|---|
+//! | `mod.rs` | what is downloaded of an image, when it counts as warm, and how damaged content is fetched again |
+//! | `platform` | which entries of an index are downloaded for a platform |
 
-use std::collections::HashSet;
+mod platform;
+
+use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::{ContentKind, EntryRef};
+use roadstead_proto::domain::entry::{ContentKind, Descriptor, EntryRef};
 use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_proto::domain::image_reference::{ImageReference, ImageReferenceError};
+use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::object::ReferencedObject;
 use roadstead_proto::domain::registry::{RegistryId, UpstreamId};
 
+pub use self::platform::Platform;
 use crate::auth::Principal;
+use crate::cache_status::CacheStatus;
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::FetchError;
-use crate::image_reference::ImageReference;
-use crate::manifest::{self, PlatformManifest};
+use crate::fetch::manifests::Manifest;
+use crate::manifest;
 use crate::meta::configuration_watch::Snapshots;
 use crate::metadata_cache::MetadataCache;
-use crate::namespace::Namespace;
 use crate::policy::{self, Denial, Permit, PermitError, PullTarget};
 use crate::resolve::{Resolved, Resolver};
 use crate::stored_objects::StoredObjects;
@@ -32,7 +41,7 @@ use crate::upstream::UpstreamClient;
 use crate::usage::UsageLog;
 
 /// Most manifests of one image: an index has one for each variant of a platform.
-const MANIFESTS_MAX: usize = 32;
+const MANIFESTS_MAX: usize = 64;
 /// How long a download waits until few others are running. Some of them may never end.
 const QUIET_WAIT: Duration = Duration::from_secs(30);
 /// How long a download waits for room in the store. Eviction makes some within seconds.
@@ -59,63 +68,6 @@ impl fmt::Debug for WarmUp {
     }
 }
 
-/// A platform of an image: `linux/amd64` or `linux/arm/v7`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Platform {
-    os: String,
-    architecture: String,
-    /// `None` for any variant.
-    variant: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is no platform: write linux/amd64 or linux/arm/v7")]
-pub struct PlatformError;
-
-/// The platform of most fleets.
-impl Default for Platform {
-    fn default() -> Self {
-        Self { os: "linux".to_owned(), architecture: "amd64".to_owned(), variant: None }
-    }
-}
-
-impl FromStr for Platform {
-    type Err = PlatformError;
-
-    fn from_str(text: &str) -> Result<Self, PlatformError> {
-        let is_valid = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        let parts: Vec<&str> = text.split('/').filter(is_valid).collect();
-        let (os, architecture, variant) = match parts[..] {
-            [os, architecture] => (os, architecture, None),
-            [os, architecture, variant] => (os, architecture, Some(variant.to_owned())),
-            _ => return Err(PlatformError),
-        };
-        let is_whole = text.split('/').count() == parts.len();
-        let platform = Self { os: os.to_owned(), architecture: architecture.to_owned(), variant };
-        if is_whole { Ok(platform) } else { Err(PlatformError) }
-    }
-}
-
-impl fmt::Display for Platform {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.os, self.architecture)?;
-        self.variant.iter().try_for_each(|variant| write!(f, "/{variant}"))
-    }
-}
-
-impl Platform {
-    fn includes(&self, manifest: &PlatformManifest) -> bool {
-        // An index may omit the variant that clients expect for an architecture.
-        let usual = match manifest.architecture.as_str() {
-            "arm64" => Some("v8"),
-            "arm" => Some("v7"),
-            _ => None,
-        };
-        let is_variant = self.variant.is_none() || self.variant.as_deref() == manifest.variant.as_deref().or(usual);
-        self.os == manifest.os && self.architecture == manifest.architecture && is_variant
-    }
-}
-
 /// How much of an image is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WarmUpProgress {
@@ -124,18 +76,16 @@ pub struct WarmUpProgress {
     /// The size of all layers and configurations.
     pub bytes: u64,
     pub stored_bytes: u64,
-    /// The first blob, usually the configuration.
-    pub first_blob: Option<Digest>,
 }
 
 /// `Display` is for maintainers, as for [`FetchError`].
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WarmUpError {
-    #[error("this is no image reference: write it as for docker pull, such as library/alpine:3.20")]
-    NoReference,
+    #[error("this {0}")]
+    NoReference(#[from] ImageReferenceError),
     #[error("it is pulled from registry {0}")]
     OtherRegistry(RegistryId),
-    #[error("no upstream of the registry serves {0}")]
+    #[error("no upstream of the registry serves {0}: add one, or mark a mirror of it with `--stands-for {0}`")]
     NoUpstream(Namespace),
     #[error("the registry does not exist, or may not be used")]
     NoRegistry,
@@ -145,6 +95,14 @@ pub enum WarmUpError {
     Fetch(#[from] FetchError),
     #[error("the image has no manifest for {0}")]
     NoPlatform(String),
+    #[error("the image has more than {MANIFESTS_MAX} manifests for these platforms")]
+    TooManyManifests,
+    #[error("the manifest {0} names neither layers nor further manifests in a form that Roadstead knows")]
+    UnknownManifest(Digest),
+    #[error(
+        "the upstream has not confirmed the tag ({0}): the image that was cached before is stored, and may be outdated"
+    )]
+    Unconfirmed(&'static str),
     #[error("{0} cannot be stored: the object store is full, is too small for it, or does not answer")]
     NotStored(Digest),
     #[error("deleted again to make room: the images take more than the storage budget")]
@@ -161,103 +119,158 @@ impl WarmUpError {
     }
 }
 
-/// The manifests of an index for these platforms. Empty for the manifest of a single image.
-fn selected(index: &[u8], platforms: &[Platform]) -> Result<Vec<Digest>, WarmUpError> {
-    let (of_platforms, mut digests) = (manifest::of_platforms(index), Vec::new());
-    for platform in platforms.iter().filter(|_| !of_platforms.is_empty()) {
-        let mut included = of_platforms.iter().filter(|manifest| platform.includes(manifest)).peekable();
-        if included.peek().is_none() {
-            return Err(WarmUpError::NoPlatform(platform.to_string()));
-        }
-        for manifest in included {
-            if digests.len() < MANIFESTS_MAX && !digests.contains(&manifest.digest) {
-                digests.push(manifest.digest);
-            }
-        }
-    }
-    Ok(digests)
+/// What a warm-up downloads, and with whose access.
+#[derive(Debug, Clone, Copy)]
+pub struct WarmUpRequest<'a> {
+    pub principal: &'a Principal,
+    /// Whether the principal may pull without a token.
+    pub anonymous_pull: bool,
+    pub registry: RegistryId,
+    pub platforms: &'a [Platform],
 }
 
-/// # Errors
-/// If the text is no image reference.
-pub fn parse(image: &str) -> Result<ImageReference, WarmUpError> {
-    ImageReference::parse(image).ok_or(WarmUpError::NoReference)
+/// An image that a warm-up has stored.
+#[derive(Debug)]
+pub struct WarmImage {
+    pub progress: WarmUpProgress,
+    permit: Permit,
+    /// Usually the configuration.
+    first_blob: Option<Digest>,
+}
+
+/// The blobs of an image.
+struct ImageContent<'a> {
+    blobs: Vec<Descriptor>,
+    /// A requested platform that the image does not have.
+    missing: Option<&'a Platform>,
 }
 
 impl WarmUp {
-    /// Finds an image in a registry, as a client would address it.
+    /// Checks the tag of an image with its upstream, and downloads its manifests, configurations and layers. Returns when all are
+    /// stored.
     ///
     /// # Errors
-    /// If the principal may not pull it from this registry.
-    pub fn find(
-        &self,
-        principal: &Principal,
-        registry: RegistryId,
-        image: &str,
-        anonymous_pull: bool,
-    ) -> Result<(Permit, Reference), WarmUpError> {
-        let image = parse(image)?;
-        if let Some(other) = image.registry.filter(|other| *other != registry) {
-            return Err(WarmUpError::OtherRegistry(other));
-        }
-        let (namespace, tag) = (image.namespace.as_ref(), image.reference.tag());
-        let target = PullTarget { registry, namespace, repository: image.repository, tag };
-        match policy::decide(&self.snapshots.current(), principal, target, anonymous_pull) {
-            Ok(permit) => Ok((permit, image.reference)),
-            Err(PermitError::Rule(denial)) => Err(WarmUpError::Denied(denial)),
-            Err(PermitError::UnknownNamespace) => {
-                Err(image.namespace.map_or(WarmUpError::NoRegistry, WarmUpError::NoUpstream))
-            }
-            Err(PermitError::UnknownRegistry | PermitError::SignIn) => Err(WarmUpError::NoRegistry),
-        }
-    }
-
-    /// Downloads the manifests, configurations and layers of an image. Returns when all are stored.
-    ///
-    /// # Errors
-    /// If a part could not be fetched or stored. The others stay.
+    /// If the principal may not pull it, or a part could not be confirmed, fetched or stored. The other parts stay.
     pub async fn image(
         &self,
-        permit: &Permit,
-        reference: &Reference,
-        platforms: &[Platform],
+        request: WarmUpRequest<'_>,
+        name: &str,
         report: impl Fn(WarmUpProgress) + Sync,
-    ) -> Result<WarmUpProgress, WarmUpError> {
-        let Resolved { manifest: image, upstream, .. } = self.resolver.manifest(permit, reference).await?;
+    ) -> Result<WarmImage, WarmUpError> {
+        let name: ImageReference = name.parse()?;
+        let reference = name.reference_or_latest();
+        let (permit, Resolved { manifest, upstream, status, .. }) = self.resolve(request, &name, &reference).await?;
         // An image that is kept warm is in use, although no client may pull it for long.
-        let (repository, reference) = (permit.repository().clone(), reference.clone());
+        let repository = permit.repository().clone();
         self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
         // The image must not depend on the cache entries of another upstream.
-        let permit = &permit.registry().upstream(upstream).map_or_else(|| permit.clone(), |view| permit.at(view));
-        let (mut blobs, mut seen) = (Vec::new(), HashSet::new());
-        let mut add_blobs_of = |manifest: &[u8]| {
-            let children = manifest::remote_blobs(manifest).into_iter().filter(|child| seen.insert(child.digest));
-            blobs.extend(children.map(|child| (child.digest, child.size)));
-        };
-        let selected = selected(&image.bytes, platforms)?;
-        if selected.is_empty() {
-            add_blobs_of(&image.bytes);
-        }
-        for digest in selected {
-            add_blobs_of(&self.resolver.manifest(permit, &Reference::Digest(digest)).await?.manifest.bytes);
-        }
-        let bytes = blobs.iter().map(|(_, size)| *size).fold(0_u64, u64::saturating_add);
-        let first_blob = blobs.first().map(|(digest, _)| *digest);
-        let progress = |stored_bytes| WarmUpProgress { digest: image.digest, bytes, stored_bytes, first_blob };
+        let permit = permit.registry().upstream(upstream).map_or_else(|| permit.clone(), |view| permit.at(view));
+        let ImageContent { blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
+
+        let bytes = blobs.iter().map(|blob| blob.size).fold(0_u64, u64::saturating_add);
+        let progress = |stored_bytes| WarmUpProgress { digest: manifest.digest, bytes, stored_bytes };
         let stored = AtomicU64::new(0);
         let add = |more| report(progress(stored.fetch_add(more, Ordering::Relaxed) + more));
         add(0);
         let mut downloads = Vec::new();
-        for (digest, size) in blobs {
-            downloads.push(self.counted_blob(permit, digest, size, &add));
+        for blob in &blobs {
+            downloads.push(self.counted_blob(&permit, blob.digest, blob.size, &add));
         }
         futures::stream::iter(downloads).buffer_unordered(DOWNLOADS).try_collect::<()>().await?;
-        Ok(progress(bytes))
+
+        if let Some(platform) = missing {
+            return Err(WarmUpError::NoPlatform(platform.to_string()));
+        }
+        if let CacheStatus::Stale { reason, .. } = status {
+            return Err(WarmUpError::Unconfirmed(reason));
+        }
+        Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
+    }
+
+    /// Finds the first meaning of a name that exists. If none does, the error is that of the first.
+    async fn resolve(
+        &self,
+        request: WarmUpRequest<'_>,
+        name: &ImageReference,
+        reference: &Reference,
+    ) -> Result<(Permit, Resolved), WarmUpError> {
+        if let Some(other) = name.registry.filter(|other| *other != request.registry) {
+            return Err(WarmUpError::OtherRegistry(other));
+        }
+        let snapshot = self.snapshots.current();
+        let view = snapshot.registries.get(&request.registry).ok_or(WarmUpError::NoRegistry)?;
+        let mut first_error = None;
+        for target in PullTarget::of_image(view, name, reference.tag()) {
+            let permit = match policy::decide(&snapshot, request.principal, target, request.anonymous_pull) {
+                Ok(permit) => permit,
+                Err(PermitError::Rule(denial)) => {
+                    first_error.get_or_insert(WarmUpError::Denied(denial));
+                    continue;
+                }
+                Err(PermitError::UnknownNamespace) => {
+                    return Err(name.namespace.clone().map_or(WarmUpError::NoRegistry, WarmUpError::NoUpstream));
+                }
+                Err(PermitError::UnknownRegistry | PermitError::SignIn) => return Err(WarmUpError::NoRegistry),
+            };
+            let resolved = match reference {
+                Reference::Tag(tag) => self.resolver.checked_tag(&permit, tag).await,
+                Reference::Digest(_) => self.resolver.manifest(&permit, reference).await,
+            };
+            match resolved {
+                Ok(resolved) => return Ok((permit, resolved)),
+                Err(error @ FetchError::NotFound) => {
+                    first_error.get_or_insert(permit.denial().cloned().map_or(error.into(), WarmUpError::Denied));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(first_error.unwrap_or(WarmUpError::NoRegistry))
+    }
+
+    /// Fetches the manifests that clients of these platforms pull, through any number of indexes.
+    async fn content<'a>(
+        &self,
+        permit: &Permit,
+        image: &Manifest,
+        platforms: &'a [Platform],
+    ) -> Result<ImageContent<'a>, WarmUpError> {
+        let mut manifests = HashMap::from([(image.digest, image.clone())]);
+        let mut content = ImageContent { blobs: Vec::new(), missing: None };
+        let mut known_blobs = HashSet::new();
+        for platform in platforms {
+            let mut pending = vec![image.digest];
+            let mut visited = HashSet::from([image.digest]);
+            let mut has_image = false;
+            while let Some(digest) = pending.pop() {
+                if !manifests.contains_key(&digest) {
+                    if manifests.len() > MANIFESTS_MAX {
+                        return Err(WarmUpError::TooManyManifests);
+                    }
+                    manifests
+                        .insert(digest, self.resolver.manifest(permit, &Reference::Digest(digest)).await?.manifest);
+                }
+                let bytes = &manifests[&digest].bytes;
+                let entries = manifest::index_entries(bytes);
+                if !entries.is_empty() {
+                    pending.extend(platform.select(&entries).into_iter().filter(|entry| visited.insert(*entry)));
+                } else if manifest::children(bytes).is_empty() {
+                    return Err(WarmUpError::UnknownManifest(digest));
+                } else {
+                    has_image = true;
+                    let blobs = manifest::remote_blobs(bytes).into_iter();
+                    content.blobs.extend(blobs.filter(|blob| known_blobs.insert(blob.digest)));
+                }
+            }
+            if !has_image {
+                content.missing.get_or_insert(platform);
+            }
+        }
+        Ok(content)
     }
 
     /// Whether an image that was downloaded has been deleted since. `false` if the metadata is unavailable.
-    pub async fn is_deleted(&self, permit: &Permit, image: &WarmUpProgress) -> bool {
-        let Some(blob) = &image.first_blob else { return false };
+    pub async fn is_deleted(&self, image: &WarmImage) -> bool {
+        let WarmImage { permit, first_blob: Some(blob), .. } = image else { return false };
         let found = self.metadata.look_up(permit.registry(), permit.repository(), blob).await;
         found.is_ok_and(|found| found.known.is_empty())
     }
@@ -343,36 +356,5 @@ impl WarmUp {
             let permit = policy::decide(&snapshot, &Principal::Anonymous, target, true).ok()?;
             permit.registry().upstream(upstream).is_some().then(|| permit.at(view))
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_platform_without_a_variant_includes_all_variants() {
-        let manifest = |architecture: &str, variant: Option<&str>| PlatformManifest {
-            digest: Digest::sha256(b"x"),
-            os: "linux".to_owned(),
-            architecture: architecture.to_owned(),
-            variant: variant.map(str::to_owned),
-        };
-        for (platform, architecture, variant, expected) in [
-            ("linux/amd64", "amd64", None, true),
-            ("linux/arm", "arm", Some("v7"), true),
-            ("linux/arm/v6", "arm", Some("v7"), false),
-            ("linux/arm64/v8", "arm64", None, true),
-            ("linux/arm/v7", "arm", None, true),
-            ("linux/arm/v6", "arm", None, false),
-            ("windows/amd64", "amd64", None, false),
-        ] {
-            let parsed: Platform = platform.parse().unwrap();
-            assert_eq!(parsed.to_string(), platform);
-            assert_eq!(parsed.includes(&manifest(architecture, variant)), expected, "{platform}");
-        }
-        for text in ["", "amd64", "linux/", "a/b/c/d", "linux//amd64", "linux/amd 64"] {
-            assert_eq!(text.parse::<Platform>(), Err(PlatformError), "{text}");
-        }
     }
 }

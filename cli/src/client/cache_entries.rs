@@ -1,0 +1,259 @@
+//! `roadstead cache list` and `roadstead cache delete`.
+
+use roadstead_gateway::api::{CacheEntry, FullUpstream};
+use roadstead_proto::domain::entry::EntryRef;
+use roadstead_proto::domain::image::RepositoryName;
+use roadstead_proto::domain::image_reference::{ImageReference, without_registry};
+use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_proto::domain::upstream::UpstreamSettings;
+use roadstead_proto::state::entry_id::{entry_id, entry_of_id};
+use serde_json::json;
+
+use super::ClientError;
+use super::api::{Api, Received, segment};
+use super::find::{self, Named as _};
+use super::output::{Column, CommandOutput, cell, rows, size, time, time_or};
+use crate::written::UNKNOWN;
+
+const UPSTREAMS: &str = "/api/v4/virtual_registries/container/upstreams";
+const ENTRIES: &str = "/api/v4/virtual_registries/container/cache_entries";
+
+// Not a doc comment: clap would print it instead of the description of the command.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ListFlags {
+    /// Only those of this upstream, by number or name
+    upstream: Option<String>,
+    /// Only entries of this image, or with this text in their path
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// List the reserved tags: they are no longer cached, and are not pulled from lower upstreams until they are deleted
+    #[arg(long)]
+    reserved: bool,
+    /// Maximum number of entries
+    #[arg(long, value_name = "NUMBER", default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+/// A cache entry with the name of its upstream.
+struct ListedEntry {
+    upstream: String,
+    entry: CacheEntry,
+}
+
+const COLUMNS: [Column<ListedEntry>; 7] = [
+    ("UPSTREAM", |listed| cell(&listed.upstream)),
+    ("PATH", |listed| cell(&listed.entry.relative_path)),
+    ("SIZE", |listed| size(listed.entry.size)),
+    ("PULLS", |listed| cell(listed.entry.downloads_count)),
+    ("PULLED", |listed| time_or(listed.entry.downloaded_at.as_ref(), UNKNOWN)),
+    ("CHECKED", |listed| time(&listed.entry.upstream_checked_at)),
+    ("ENTRY", |listed| cell(&listed.entry.id)),
+];
+
+pub(super) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, ClientError> {
+    let ListFlags { upstream, search, reserved, limit } = flags;
+    let upstreams = match &upstream {
+        Some(name) => vec![find::find::<FullUpstream>(api, name).await?.into_value()],
+        None => api.list("list upstreams", FullUpstream::PATH, &[], usize::MAX).await?.into_value(),
+    };
+    let search = search.as_deref().map(path_part);
+    let find = async |reserved: bool, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
+        let mut query: Vec<_> = search.iter().map(|search| ("search", search.as_str())).collect();
+        query.extend(reserved.then_some(("reserved", "true")));
+        let mut all = Vec::new();
+        for one in &upstreams {
+            let path = format!("{UPSTREAMS}/{}/cache_entries", one.id());
+            let entries = match api
+                .list(format!("list the cache entries of `{}`", cell(one.name())), &path, &query, most)
+                .await
+            {
+                // Only its owner sees what is cached of a shared upstream.
+                Err(error) if error.is_not_found() && upstream.is_none() => continue,
+                entries => entries?.into_value(),
+            };
+            all.extend(entries.into_iter().map(|entry| ListedEntry { upstream: one.name().to_owned(), entry }));
+            all.sort_by(|one, other| other.entry.created_at.as_str().cmp(one.entry.created_at.as_str()));
+            all.truncate(most);
+        }
+        Ok(all)
+    };
+    let most = usize::try_from(limit).unwrap_or(usize::MAX);
+    let entries = find(reserved, most).await?;
+    let mut text = match (entries.is_empty(), reserved) {
+        (false, _) => rows(&COLUMNS[usize::from(upstream.is_some())..], &entries),
+        (true, true) => "No tag is reserved.\n".to_owned(),
+        (true, false) if search.is_some() => "Nothing like that is cached.\n".to_owned(),
+        (true, false) => "Nothing is cached.\n".to_owned(),
+    };
+    if entries.len() == most {
+        let which = if reserved { "first" } else { "newest" };
+        text += &format!("\nThe list has the {which} {limit} entries; --limit shows more.\n");
+    }
+    if !reserved && let Some(ListedEntry { upstream, entry }) = find(true, 1).await?.first() {
+        let tag = cell(entry.relative_path.replace("/manifests/", ":"));
+        text += &format!(
+            "\nTags that `{}` delivered before are reserved for it, such as {tag}; --reserved lists them.\n",
+            cell(upstream)
+        );
+    }
+    Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect()))
+}
+
+/// The part of an entry's path that a search for an image means. Any other text is searched as it is.
+fn path_part(search: &str) -> String {
+    let is_part = ["sha256:", "sha512:", "/blobs/", "/manifests/"];
+    let is_part = is_part.iter().any(|part| search.contains(part)) && !search.contains('@');
+    match search.parse::<ImageReference>() {
+        Ok(ImageReference { repository, reference: Some(reference), .. }) if !is_part => {
+            format!("{repository}/manifests/{reference}")
+        }
+        Ok(ImageReference { repository, .. }) if !is_part => repository.to_string(),
+        _ => without_registry(search).to_owned(),
+    }
+}
+
+pub(super) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let mut deleted = Vec::new();
+    let mut missing = Vec::new();
+    let mut ended = Ok(());
+    for image in images.iter().map(|image| api.without_own_host(image)) {
+        let before = deleted.len();
+        ended = delete_image(api, image, &mut deleted).await;
+        if ended.is_err() {
+            break;
+        }
+        if deleted.len() == before {
+            missing.push(image);
+        }
+    }
+    if !deleted.is_empty() {
+        let text = format!("Deleted cache entries: {}.\n", deleted.len());
+        say(CommandOutput::new(text, json!({ "deleted": deleted })));
+    }
+    ended?;
+    if missing.is_empty() { Ok(()) } else { Err(ClientError::NotCached(missing.join(", "))) }
+}
+
+/// Deletes an entry, or an image from the caches of all upstreams, or of those of the registry in its name. Adds the IDs of the
+/// deleted entries to `deleted`, without those that went with them.
+async fn delete_image(api: &Api, name: &str, deleted: &mut Vec<String>) -> Result<(), ClientError> {
+    let action = format!("delete {name}");
+    if entry_of_id(name).is_some() {
+        return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
+    }
+    let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
+    let mut upstreams: Vec<FullUpstream> = api.list(&action, FullUpstream::PATH, &[], usize::MAX).await?.into_value();
+    if let Some(registry) = image.registry {
+        let registry = find::registry(api, Some(&registry.to_string())).await?;
+        upstreams.retain(|upstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id()));
+    }
+    let upstreams: Vec<_> = upstreams.iter().filter_map(|one| Some((UpstreamId(one.id()), one.naming()?))).collect();
+    let before = deleted.len();
+    for meaning in meanings(&image, &upstreams) {
+        for (upstream, repository) in meaning {
+            let mut entries = Vec::new();
+            match image.reference.clone() {
+                Some(reference) => entries.push(entry_id(&EntryRef { upstream, repository, reference })),
+                None => {
+                    for reserved in [false, true] {
+                        entries.extend(entries_of(api, &action, upstream.0, &repository, reserved).await?);
+                    }
+                }
+            }
+            delete_entries(api, &action, entries, deleted).await?;
+        }
+        if deleted.len() > before {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The repositories that a name means at each upstream; then those that it means if none of these is cached: an upstream may be a mirror
+/// of Docker Hub without saying so.
+fn meanings(
+    image: &ImageReference,
+    upstreams: &[(UpstreamId, UpstreamSettings)],
+) -> [Vec<(UpstreamId, RepositoryName)>; 2] {
+    let official = image.repository_at_docker_hub();
+    let serving = upstreams.iter().filter(|(_, one)| image.namespace.as_ref().is_none_or(|host| one.serves(host)));
+    let repository = |one: &UpstreamSettings| if one.is_docker_hub() { &official } else { &image.repository }.clone();
+    let declared = serving.map(|(id, one)| (*id, repository(one))).collect();
+    let is_of_hub = image.namespace.as_ref().map_or(official != image.repository, |host| host.is_docker_hub());
+    let has_hub = upstreams.iter().any(|(_, one)| one.is_docker_hub());
+    let undeclared = upstreams.iter().filter(|(_, one)| is_of_hub && !has_hub && one.stands_for.is_none());
+    [declared, undeclared.map(|(id, _)| (*id, official.clone())).collect()]
+}
+
+async fn delete_entries(
+    api: &Api,
+    action: &str,
+    entries: Vec<String>,
+    deleted: &mut Vec<String>,
+) -> Result<(), ClientError> {
+    for entry in entries {
+        match api.delete(action, &format!("{ENTRIES}/{}", segment(&entry))).await {
+            Ok(()) => deleted.push(entry),
+            // It is not cached, went with its image, or belongs to another group.
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// The IDs of all entries of a repository, or of its reserved tags.
+async fn entries_of(
+    api: &Api,
+    action: &str,
+    upstream: u64,
+    repository: &RepositoryName,
+    reserved: bool,
+) -> Result<Vec<String>, ClientError> {
+    let path = format!("{UPSTREAMS}/{upstream}/cache_entries");
+    let query = [("search", &*format!("/{repository}/")), ("reserved", &*reserved.to_string())];
+    let found: Received<Vec<CacheEntry>> = match api.list(action, &path, &query, usize::MAX).await {
+        Err(error) if error.is_not_found() => return Ok(Vec::new()),
+        found => found?,
+    };
+    let is_of_image = |entry: &&CacheEntry| {
+        let rest = entry.relative_path.strip_prefix(repository.as_str());
+        rest.is_some_and(|rest| rest.starts_with("/manifests/") || rest.starts_with("/blobs/"))
+    };
+    Ok(found.iter().filter(is_of_image).map(|entry| entry.id.clone()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_for_an_image_is_a_search_for_its_path() {
+        for (search, part) in [
+            ("nginx:1.27", "nginx/manifests/1.27"),
+            ("docker.io/nginx", "library/nginx"),
+            ("docker pull quay.io/team/app:1", "team/app/manifests/1"),
+            ("sha256:ab12", "sha256:ab12"),
+            ("team/app/blobs/", "team/app/blobs/"),
+        ] {
+            assert_eq!(path_part(search), part);
+        }
+    }
+
+    #[test]
+    fn one_word_is_deleted_below_library_at_docker_hub_only() {
+        let upstream = |id, url: &str| (UpstreamId(id), UpstreamSettings::new("a", url.parse().unwrap()));
+        let both = [upstream(1, "https://internal.example"), upstream(2, "https://docker.io")];
+        for (image, upstreams, expected) in [
+            ("tool:1", &both[..], ["1 tool, 2 library/tool", ""]),
+            ("docker.io/tool", &both, ["2 library/tool", ""]),
+            ("internal.example/tool", &both, ["1 tool", ""]),
+            ("tool", &both[..1], ["1 tool", "1 library/tool"]),
+        ] {
+            let shown = |meaning: Vec<_>| {
+                meaning.iter().map(|(id, name)| format!("{id} {name}")).collect::<Vec<_>>().join(", ")
+            };
+            assert_eq!(meanings(&image.parse().unwrap(), upstreams).map(shown), expected, "{image}");
+        }
+    }
+}

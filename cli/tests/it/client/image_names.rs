@@ -1,0 +1,54 @@
+//! An image has the same names in all commands, and a name that cannot be read stops no other.
+
+use roadstead_loadtest::image::Image;
+
+use super::console::{Console, run_with_input};
+
+/// A server whose only upstream is a mirror of Docker Hub with `library/nginx:1.27`.
+async fn with_nginx() -> (Console, Image) {
+    let console = Console::new().await;
+    let image = Image::builder(7).layers(&[1000]).build();
+    console.world.upstream.push("library/nginx", "1.27", &image);
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    (console, image)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_commands_accept_all_names_of_an_image() {
+    let (console, image) = with_nginx().await;
+    let full = format!("{}library/nginx:1.27", console.roadstead.prefix);
+    let bare = format!("{}/library/nginx:1.27", console.roadstead.url.trim_start_matches("http://"));
+    let names: [&[&str]; 6] = [
+        &["nginx:1.27"],
+        &["docker.io/library/nginx:1.27"],
+        &["docker pull nginx:1.27"],
+        &["podman", "pull", "docker.io/nginx:1.27"],
+        &[&full],
+        &[&bare],
+    ];
+    for name in names {
+        let run = |command: &str| console.does(&[&["cache", command], name].concat());
+        assert!(run("warm").contains(image.digest()), "{name:?}");
+        let search = ["cache", "list", "--search", &name.join(" ")];
+        console.until(|| console.does(&search).contains("local     library/nginx/manifests/1.27")).await;
+        assert!(run("explain").contains(image.digest()), "{name:?}");
+        run("delete");
+        assert_eq!(console.does(&["cache", "list"]), "Nothing is cached.\n", "{name:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warm_up_goes_on_after_what_it_cannot_read() {
+    let (console, image) = with_nginx().await;
+    let release = "steps: [{image: $(params.builder)}]\n---\nimage: nginx:1.27\n";
+    let told = run_with_input(console.command(&["cache", "warm", "-"]), release);
+    assert_eq!(told.code, Some(0), "{told:?}");
+    assert!(told.out.contains(image.digest()) && told.err.contains("$(params.builder) is skipped"), "{told:?}");
+
+    let told = console.types(&["cache", "warm", "absent.yaml", "team/gone:1", "web:${TAG}", "nginx:1.27"]);
+    assert!(told.out.contains(image.digest()) && told.err.contains("3 of 4 images could not be"), "{told:?}");
+
+    let told = console.types(&["cache", "warm", "--every", "24h", "web:${TAG}", "nginx:1.27"]);
+    assert!(told.code == Some(1) && told.err.contains("web:${TAG} is left out"), "{told:?}");
+    assert_eq!(console.json(&["cache", "warm"])["images"], serde_json::json!(["nginx:1.27"]));
+}
