@@ -8,15 +8,20 @@ use roadstead_proto::domain::upstream::Upstream;
 
 /// Maps namespaces to the upstreams of a registry that serve them. An upstream that *stands for* the namespace comes before one
 /// with this *name*, and that before one with this *address*; among equals, the first in lookup order wins. The names of upstreams of
-/// other groups than that of the registry do not count, because those groups can change them.
+/// other groups than that of the registry do not count, because those groups can change them. What they stand for counts like an address.
 pub fn by_namespace<'a>(
     group: GroupId,
     upstreams: impl Iterator<Item = &'a Upstream> + Clone,
 ) -> HashMap<Namespace, &'a Upstream> {
     let name = |upstream: &Upstream| Namespace::host(&upstream.settings.name).ok().filter(|_| upstream.group == group);
-    let declared = upstreams.clone().map(|upstream| (upstream.settings.stands_for.clone(), upstream));
+    let declared = upstreams
+        .clone()
+        .filter(|upstream| upstream.group == group)
+        .map(|upstream| (upstream.settings.stands_for.clone(), upstream));
     let named = upstreams.clone().map(|upstream| (name(upstream), upstream));
-    let addressed = upstreams.map(|upstream| (upstream.settings.url.namespace(), upstream));
+    let addressed = upstreams.flat_map(|upstream| {
+        [(upstream.settings.stands_for.clone(), upstream), (upstream.settings.url.namespace(), upstream)]
+    });
     let mut by_namespace = HashMap::new();
     for (namespace, upstream) in declared.chain(named).chain(addressed) {
         for alias in namespace.into_iter().flat_map(Namespace::aliases) {
@@ -87,5 +92,7 @@ mod tests {
         let upstreams = [upstream(1, "docker.io", "https://registry-1.docker.io"), mirror];
         let found = by_namespace(GroupId(1), upstreams.iter());
         assert_eq!(found[&"index.docker.io".parse().unwrap()].id, UpstreamId(2));
+        let in_another_group = by_namespace(GroupId(2), upstreams.iter());
+        assert_eq!(in_another_group[&Namespace::docker_hub()].id, UpstreamId(1), "the lookup order decides");
     }
 }

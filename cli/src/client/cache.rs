@@ -82,7 +82,7 @@ pub(super) async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)
         Command::Gc { dry_run, keep } => maintenance::collect_garbage(api, dry_run, keep).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
         Command::List(flags) => cache_entries::list(api, flags).await?,
-        Command::Delete { images } => return cache_entries::delete(api, &without_pull_command(&images), say).await,
+        Command::Delete { images } => return cache_entries::delete(api, without_pull_command(&images), say).await,
         Command::Du { by, group } => {
             let mut query = vec![("group_by", by.name())];
             query.extend(group.iter().map(|group| ("group_id", group.as_str())));

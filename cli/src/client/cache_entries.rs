@@ -1,10 +1,12 @@
 //! `roadstead cache list` and `roadstead cache delete`.
 
+use std::collections::{BTreeMap, HashMap};
+
 use roadstead_gateway::api::{CacheEntry, FullUpstream};
 use roadstead_proto::domain::entry::EntryRef;
-use roadstead_proto::domain::image::RepositoryName;
+use roadstead_proto::domain::image::{Reference, RepositoryName};
 use roadstead_proto::domain::image_reference::{ImageReference, without_registry};
-use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_proto::domain::registry::{RegistryId, UpstreamId};
 use roadstead_proto::domain::upstream::UpstreamSettings;
 use roadstead_proto::state::entry_id::{entry_id, entry_of_id};
 use serde_json::json;
@@ -52,11 +54,15 @@ const COLUMNS: [Column<ListedEntry>; 7] = [
 
 pub(super) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, ClientError> {
     let ListFlags { upstream, search, reserved, limit } = flags;
-    let upstreams = match &upstream {
+    let mut upstreams = match &upstream {
         Some(name) => vec![find::find::<FullUpstream>(api, name).await?.into_value()],
         None => api.list("list upstreams", FullUpstream::PATH, &[], usize::MAX).await?.into_value(),
     };
-    let search = search.as_deref().map(path_part);
+    let search = search.as_deref().map(|search| api.without_own_host(search));
+    if let Some(registry) = search.and_then(|search| search.parse::<ImageReference>().ok()?.registry) {
+        upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry.0));
+    }
+    let search = search.map(path_part);
     let find = async |reserved: bool, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
         let mut query: Vec<_> = search.iter().map(|search| ("search", search.as_str())).collect();
         query.extend(reserved.then_some(("reserved", "true")));
@@ -142,47 +148,79 @@ async fn delete_image(api: &Api, name: &str, deleted: &mut Vec<String>) -> Resul
         return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
     }
     let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
-    let mut upstreams: Vec<FullUpstream> = api.list(&action, FullUpstream::PATH, &[], usize::MAX).await?.into_value();
-    if let Some(registry) = image.registry {
-        let registry = find::registry(api, Some(&registry.to_string())).await?;
-        upstreams.retain(|upstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id()));
-    }
-    let upstreams: Vec<_> = upstreams.iter().filter_map(|one| Some((UpstreamId(one.id()), one.naming()?))).collect();
-    let before = deleted.len();
-    for meaning in meanings(&image, &upstreams) {
-        for (upstream, repository) in meaning {
-            let mut entries = Vec::new();
-            match image.reference.clone() {
-                Some(reference) => entries.push(entry_id(&EntryRef { upstream, repository, reference })),
-                None => {
-                    for reserved in [false, true] {
-                        entries.extend(entries_of(api, &action, upstream.0, &repository, reserved).await?);
-                    }
+    let upstreams: Vec<FullUpstream> = api.list(&action, FullUpstream::PATH, &[], usize::MAX).await?.into_value();
+    // Registries share upstreams.
+    let mut had_entries = HashMap::new();
+    for upstreams in by_registry(&upstreams, image.registry).values() {
+        for (repository, upstreams) in meanings(&image, upstreams) {
+            let mut is_found = false;
+            for upstream in upstreams {
+                let key = (upstream, repository.clone());
+                if !had_entries.contains_key(&key) {
+                    let before = deleted.len();
+                    let entries = entries(api, &action, upstream, &repository, image.reference.as_ref()).await?;
+                    delete_entries(api, &action, entries, deleted).await?;
+                    had_entries.insert(key.clone(), deleted.len() > before);
                 }
+                is_found |= had_entries[&key];
             }
-            delete_entries(api, &action, entries, deleted).await?;
-        }
-        if deleted.len() > before {
-            break;
+            if is_found {
+                break;
+            }
         }
     }
     Ok(())
 }
 
-/// The repositories that a name means at each upstream; then those that it means if none of these is cached: an upstream may be a mirror
-/// of Docker Hub without saying so.
+/// The upstreams of each registry, or of `only` one. Those of no registry are listed under `None`.
+fn by_registry(
+    upstreams: &[FullUpstream],
+    only: Option<RegistryId>,
+) -> BTreeMap<Option<RegistryId>, Vec<(UpstreamId, UpstreamSettings)>> {
+    let mut by_registry: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for upstream in upstreams {
+        let linked = upstream.registry_upstreams.iter().map(|link| Some(RegistryId(link.registry_id)));
+        for registry in linked.chain(upstream.registry_upstreams.is_empty().then_some(None)) {
+            by_registry
+                .entry(registry)
+                .or_default()
+                .extend(upstream.naming().map(|settings| (UpstreamId(upstream.id()), settings)));
+        }
+    }
+    by_registry.retain(|registry, _| only.is_none() || *registry == only);
+    by_registry
+}
+
+/// The repositories that a name may mean in a registry, each with the upstreams that may serve it. The first one that is cached is meant.
 fn meanings(
     image: &ImageReference,
     upstreams: &[(UpstreamId, UpstreamSettings)],
-) -> [Vec<(UpstreamId, RepositoryName)>; 2] {
-    let official = image.repository_at_docker_hub();
-    let serving = upstreams.iter().filter(|(_, one)| image.namespace.as_ref().is_none_or(|host| one.serves(host)));
-    let repository = |one: &UpstreamSettings| if one.is_docker_hub() { &official } else { &image.repository }.clone();
-    let declared = serving.map(|(id, one)| (*id, repository(one))).collect();
-    let is_of_hub = image.namespace.as_ref().map_or(official != image.repository, |host| host.is_docker_hub());
-    let has_hub = upstreams.iter().any(|(_, one)| one.is_docker_hub());
-    let undeclared = upstreams.iter().filter(|(_, one)| is_of_hub && !has_hub && one.stands_for.is_none());
-    [declared, undeclared.map(|(id, _)| (*id, official.clone())).collect()]
+) -> Vec<(RepositoryName, Vec<UpstreamId>)> {
+    let settings: Vec<_> = upstreams.iter().map(|(_, settings)| settings).collect();
+    let has_hub = settings.iter().any(|settings| settings.is_docker_hub());
+    let may_serve = |settings: &UpstreamSettings| {
+        // An upstream may be a mirror of Docker Hub without saying so.
+        let may_be_hub = !has_hub && settings.stands_for.is_none();
+        image.namespace.as_ref().is_none_or(|host| settings.serves(host) || host.is_docker_hub() && may_be_hub)
+    };
+    let serving: Vec<_> = upstreams.iter().filter(|(_, settings)| may_serve(settings)).map(|(id, _)| *id).collect();
+    image.repositories(&settings, has_hub).into_iter().map(|repository| (repository, serving.clone())).collect()
+}
+
+/// The IDs of the entries that an image may have at an upstream: one, or all of a repository.
+async fn entries(
+    api: &Api,
+    action: &str,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    reference: Option<&Reference>,
+) -> Result<Vec<String>, ClientError> {
+    if let Some(reference) = reference.cloned() {
+        return Ok(vec![entry_id(&EntryRef { upstream, repository: repository.clone(), reference })]);
+    }
+    let mut entries = entries_of(api, action, upstream.0, repository, false).await?;
+    entries.extend(entries_of(api, action, upstream.0, repository, true).await?);
+    Ok(entries)
 }
 
 async fn delete_entries(
@@ -241,19 +279,22 @@ mod tests {
     }
 
     #[test]
-    fn one_word_is_deleted_below_library_at_docker_hub_only() {
+    fn a_name_is_deleted_where_a_pull_would_find_it() {
         let upstream = |id, url: &str| (UpstreamId(id), UpstreamSettings::new("a", url.parse().unwrap()));
         let both = [upstream(1, "https://internal.example"), upstream(2, "https://docker.io")];
         for (image, upstreams, expected) in [
-            ("tool:1", &both[..], ["1 tool, 2 library/tool", ""]),
-            ("docker.io/tool", &both, ["2 library/tool", ""]),
-            ("internal.example/tool", &both, ["1 tool", ""]),
-            ("tool", &both[..1], ["1 tool", "1 library/tool"]),
+            ("tool:1", &both[..], &[("library/tool", &[1, 2][..]), ("tool", &[1, 2])][..]),
+            ("docker.io/tool", &both, &[("library/tool", &[2])]),
+            ("internal.example/tool", &both, &[("tool", &[1])]),
+            ("docker.io/tool", &both[..1], &[("library/tool", &[1])]),
         ] {
-            let shown = |meaning: Vec<_>| {
-                meaning.iter().map(|(id, name)| format!("{id} {name}")).collect::<Vec<_>>().join(", ")
-            };
-            assert_eq!(meanings(&image.parse().unwrap(), upstreams).map(shown), expected, "{image}");
+            let parsed =
+                |(name, ids): &(&str, &[u64])| (name.parse().unwrap(), ids.iter().copied().map(UpstreamId).collect());
+            assert_eq!(
+                meanings(&image.parse().unwrap(), upstreams),
+                expected.iter().map(parsed).collect::<Vec<_>>(),
+                "{image}"
+            );
         }
     }
 }

@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use roadstead_gateway::api::{Caller, Expiry, FullRegistry, FullUpstream};
 use roadstead_gateway::expiry::{WARN_DAYS, days_until};
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::domain::image_reference::{ImageReference, without_registry};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::UpstreamSettings;
 use serde_json::json;
@@ -107,7 +106,7 @@ pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> 
     if let Some(registry) = &registry {
         upstreams = names::upstreams(api, registry).await;
         checks.extend(names::patterns(&upstreams));
-        checks.extend(names::refused_mirror_requests(api, registry).await);
+        checks.extend(names::refused_mirror_requests(api, registry, names::implies_hub(&upstreams)).await);
     }
     let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry, &upstreams));
     checks.extend(
@@ -117,18 +116,13 @@ pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> 
         checks.push(Check::new("clients", None, "docker, podman and ctr are not installed"));
     }
     if let Some(name) = &task.pull {
-        let name = api.without_own_host(name);
-        let named: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
-        let may_be_of_hub = named.namespace.as_ref().is_none_or(|host| host.is_docker_hub());
-        let meant = named.repositories(&upstreams.iter().collect::<Vec<_>>()).swap_remove(0);
-        let suffix = without_registry(name).trim_start_matches(|char| !matches!(char, ':' | '@'));
-        let image = &format!("{meant}{suffix}");
+        let (image, may_be_of_hub) = &names::pulled(api.without_own_host(name), &upstreams)?;
         let chosen = installed.iter().find(|(one, ..)| task.with.is_none_or(|with| with == *one));
         checks.push(match chosen {
             Some((runtime, program, leads)) => {
                 let by_hub = leads.as_ref().is_ok_and(|leads| {
                     let bare = matches!(leads, MirrorState::Here { bare: true, .. });
-                    may_be_of_hub
+                    *may_be_of_hub
                         && leads.hub()
                         && mirror
                             .as_ref()
@@ -249,7 +243,7 @@ struct MirrorCheck {
 impl MirrorCheck {
     fn of(registry: &FullRegistry, upstreams: &[UpstreamSettings]) -> Self {
         Self {
-            implies_hub: matches!(upstreams, [only] if only.stands_for.is_none()),
+            implies_hub: names::implies_hub(upstreams),
             registry: registry.id(),
             names: registry.mirrors.clone(),
             is_default: registry.default_mirror,

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use roadstead_gateway::api::WARM_UP_TEXT_MAX;
 use roadstead_proto::domain::image_reference::{ImageReference, without_command};
 use saphyr_parser::{Event, Parser, ScanError};
 
 /// Programs whose pull commands may be pasted without quotes.
-const CLIENTS: [&str; 8] = ["buildah", "crictl", "ctr", "docker", "nerdctl", "oras", "podman", "sudo"];
+const CLIENTS: [&str; 9] = ["buildah", "crictl", "ctr", "docker", "nerdctl", "oras", "podman", "skopeo", "sudo"];
 
 /// The images of a command line. What cannot be read does not hide the others.
 #[derive(Debug, Default)]
@@ -19,11 +20,16 @@ pub(super) struct ImageList {
     pub(super) unreadable: Vec<(String, String)>,
 }
 
-/// The arguments, or the image of the pull command that they are.
-pub(super) fn without_pull_command(arguments: &[String]) -> Vec<String> {
-    let is_command = arguments.first().is_some_and(|first| CLIENTS.contains(&first.as_str()))
-        && arguments.iter().any(|word| word == "pull");
-    if is_command { vec![without_command(&arguments.join(" ")).to_owned()] } else { arguments.to_vec() }
+/// The arguments, or the images of the command that they are. It has no options, which the parser of arguments has refused.
+pub(super) fn without_pull_command(arguments: &[String]) -> &[String] {
+    if !arguments.first().is_some_and(|first| CLIENTS.contains(&first.as_str())) {
+        return arguments;
+    }
+    if let Some(source) = arguments.iter().position(|word| word.starts_with("docker://")) {
+        return &arguments[source..=source];
+    }
+    let pull = arguments.iter().position(|word| word == "pull").filter(|pull| pull + 1 < arguments.len());
+    pull.map_or(arguments, |pull| &arguments[pull + 1..])
 }
 
 impl ImageList {
@@ -33,10 +39,10 @@ impl ImageList {
         for argument in without_pull_command(arguments) {
             if argument == "-" {
                 list.add_file("standard input", std::io::read_to_string(std::io::stdin()));
-            } else if is_file(&argument) {
-                list.add_file(&argument, std::fs::read_to_string(&argument));
+            } else if is_file(argument) {
+                list.add_file(argument, std::fs::read_to_string(argument));
             } else {
-                list.add_image(&argument);
+                list.add_image(argument);
             }
         }
         list
@@ -47,6 +53,7 @@ impl ImageList {
         let image = without_command(text).to_owned();
         match image.parse::<ImageReference>() {
             Ok(_) if self.images.contains(&image) => {}
+            Ok(_) if image.len() > WARM_UP_TEXT_MAX => self.unreadable.push((image, "it is too long".to_owned())),
             Ok(_) => self.images.push(image),
             Err(_) if image.contains('$') => {
                 let reason = "its variables are not replaced; pass the output of `docker compose config`";
@@ -63,7 +70,8 @@ impl ImageList {
         };
         // Some editors write a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
-        let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let lines =
+            || text.lines().map(|line| line.split('#').next().unwrap_or(line).trim()).filter(|line| !line.is_empty());
         let is_yaml = lines().any(|line| {
             line.starts_with("---") || line.ends_with(':') || line.contains(": ") || line.starts_with(['{', '['])
         });
@@ -75,15 +83,19 @@ impl ImageList {
                     self.unreadable.push((path.to_owned(), format!("its document {number} is no valid YAML: {error}")));
                 }
             }
-            self.placeholders.extend(values.iter().filter(|value| is_placeholder(value)).cloned());
-            values.retain(|value| !is_placeholder(value));
         } else {
-            values.extend(lines().map(|line| line.split('#').next().unwrap_or(line).to_owned()));
+            values.extend(lines().map(str::to_owned));
         }
         if values.is_empty() && self.unreadable.len() == unreadable_before {
             self.unreadable.push((path.to_owned(), "it names no image".to_owned()));
         }
-        values.iter().for_each(|value| self.add_image(value));
+        for value in values {
+            if is_yaml && is_placeholder(&value) {
+                self.placeholders.push(value);
+            } else {
+                self.add_image(&value);
+            }
+        }
     }
 }
 
@@ -95,9 +107,9 @@ fn is_file(argument: &str) -> bool {
     path.exists() && !path.is_dir() || has_ending
 }
 
-/// Whether a value is a parameter of Tekton or Argo, or a pattern of a policy.
+/// Whether a value is a parameter of Tekton or Argo, or a pattern of a policy. A variable of compose stands for an image that is needed.
 fn is_placeholder(value: &str) -> bool {
-    ["$(", "{{", "*", "?", "!", "|"].iter().any(|mark| value.contains(mark))
+    !value.contains("${") && ["$(", "{{", "*", "?", "!", "|"].iter().any(|mark| value.contains(mark))
 }
 
 /// Splits a stream of YAML documents, so that an error in one does not hide the later ones.
@@ -184,7 +196,7 @@ mod tests {
     fn images_are_found_in_lists_compose_files_and_kubernetes_manifests() {
         let kubernetes = "---\napiVersion: v1\nkind: Pod\nspec:\n  initContainers:\n  - {name: a, image: 'busybox:1'}\n  containers:\n  - name: image\n    image: quay.io/b/c:2\n---\n# empty\n---\nkind: List\nitems: [{image: \"x/y\"}]\n";
         for (text, expected) in [
-            ("# release 7\nnginx:1.27\t# web\n\n  quay.io/a/b # b\n", &["nginx:1.27", "quay.io/a/b"][..]),
+            ("# release 7\nnginx:1.27\t# web\n\n  quay.io/a/b # note: b\n", &["nginx:1.27", "quay.io/a/b"][..]),
             (
                 "services:\n  web:\n    image: nginx\n    type: image\n  db:\n    image: postgres:17\n",
                 &["nginx", "postgres:17"],
@@ -211,7 +223,7 @@ mod tests {
             ("", &[][..], "file: it names no image"),
             ("services:\n  web: {}\n", &[], "file: it names no image"),
             ("image: a\n---\nb: [\n---\nimage: c\n", &["a", "c"], "file: its document 2 is no valid YAML"),
-            ("a: {image: 'nginx:${TAG}'}\nb: {image: c}", &["c"], "nginx:${TAG}: its variables are not replaced"),
+            ("a: {image: 'nginx:${TAG?}'}\nb: {image: c}", &["c"], "nginx:${TAG?}: its variables are not replaced"),
             ("a\nWeb:1\nb\n", &["a", "b"], "Web:1: this is no image reference"),
         ] {
             let list = list_of(text);
@@ -234,6 +246,8 @@ mod tests {
     fn a_pasted_command_is_one_image_and_its_password_is_dropped() {
         let words = ["ctr", "images", "pull", "nginx:1.27"].map(str::to_owned);
         assert_eq!(ImageList::of(&words).images, ["nginx:1.27"]);
+        assert_eq!(ImageList::of(&["podman", "pull", "a", "b"].map(str::to_owned)).images, ["a", "b"]);
+        assert_eq!(ImageList::of(&["skopeo", "inspect", "docker://a"].map(str::to_owned)).images, ["a"]);
         assert_eq!(list_of("podman pull --creds robot:secret a/b:1\n").images, ["a/b:1"]);
     }
 }

@@ -227,6 +227,8 @@ pub(crate) enum ClientError {
     NoUsername(u64),
     #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
     NoImage(String),
+    #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {0}`")]
+    UnknownHost(String),
     #[error("not cached: {0}; `roadstead cache list` shows what is")]
     NotCached(String),
     #[error(transparent)]

@@ -1,5 +1,6 @@
 //! `roadstead cache warm`: finds the images in its arguments and has the server download them.
 
+use std::collections::HashSet;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -43,7 +44,9 @@ pub(crate) struct Flags {
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
     let ImageList { images, placeholders, unreadable } = ImageList::of(&flags.images);
-    let images: Vec<String> = images.iter().map(|image| api.without_own_host(image).to_owned()).collect();
+    let mut seen = HashSet::new();
+    let images = images.iter().map(|image| api.without_own_host(image)).filter(|image| seen.insert(*image));
+    let images: Vec<String> = images.map(str::to_owned).collect();
     for placeholder in &placeholders {
         progress(format_args!("{} is skipped: it is a parameter or a pattern, not an image", cell(placeholder)));
     }

@@ -71,7 +71,7 @@ pub use group::{Group, GroupName, GroupQuery};
 pub use identity_provider::{IdentityProvider, IdentityProviderFields, IdentityProviderKind};
 pub use registry::{
     FullRegistry, FullRegistryFields, Registry, RegistryFields, RegistryUpstream, RegistryWithUpstreams,
-    UNKNOWN_NAMESPACE,
+    UNKNOWN_NAMESPACE, WITHOUT_PATH,
 };
 pub use rule::{Effect, Rule, RuleList};
 pub use secrets::{Resealed, SealedUnder, Secrets};
@@ -87,5 +87,7 @@ pub use upstream::{
     UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamWithRegistries,
 };
 pub use usage::{AuditQuery, RecordKind, Usage, UsageFormat, UsageGrouping, UsageQuery};
-pub use warm_up::{ScheduledWarmUp, ScheduledWarmUpFields, WARM_UP_IMAGES_MAX, WarmUpFields, WarmedImage};
-pub(crate) use warm_up::{WARM_UP_HOURS_MAX, WARM_UP_PLATFORMS_MAX, WARM_UP_TEXT_MAX};
+pub use warm_up::{
+    ScheduledWarmUp, ScheduledWarmUpFields, WARM_UP_IMAGES_MAX, WARM_UP_TEXT_MAX, WarmUpFields, WarmedImage,
+};
+pub(crate) use warm_up::{WARM_UP_HOURS_MAX, WARM_UP_PLATFORMS_MAX};

@@ -107,3 +107,5 @@ impl RegistryUpstream {
 
 /// The start of `error` in the audit record of a mirror request that no upstream serves. The value of `ns` follows.
 pub const UNKNOWN_NAMESPACE: &str = "no upstream of the registry stands for ";
+/// Follows that if the request had no registry in its path.
+pub const WITHOUT_PATH: &str = ", and the path names no registry";

@@ -58,8 +58,9 @@ pub struct AuditQuery {
     pub principal: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Only pulls that failed.
-    pub failed: Option<bool>,
+    /// Only pulls that failed with an error that contains this text.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub error: Option<String>,
 }
 
 /// Filters usage statistics.

@@ -62,7 +62,7 @@ impl WarmedImage {
 pub const WARM_UP_IMAGES_MAX: usize = 1000;
 pub(crate) const WARM_UP_PLATFORMS_MAX: usize = 20;
 /// Longest image reference or platform.
-pub(crate) const WARM_UP_TEXT_MAX: usize = 512;
+pub const WARM_UP_TEXT_MAX: usize = 512;
 /// Longest time between two scheduled warm-ups.
 pub(crate) const WARM_UP_HOURS_MAX: u32 = 720;
 

@@ -72,6 +72,8 @@ pub struct AuditFilter {
     pub principal: Option<String>,
     /// Only pulls that failed.
     pub failed: bool,
+    /// Only pulls whose error contains this text.
+    pub error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,6 +121,7 @@ impl AuditFilter {
             && matches(self.registry, registry)
             && matches(self.upstream, upstream)
             && self.image.as_ref().is_none_or(|image| matches_image(image, record))
+            && self.error.as_ref().is_none_or(|text| has_error(record, text))
             && (!self.failed
                 || matches!(&record.body, RecordBody::Pull(pull) if pull.status >= 400 || pull.error.is_some()))
             && self
@@ -126,6 +129,10 @@ impl AuditFilter {
                 .as_ref()
                 .is_none_or(|principal| record.principal.short().to_lowercase().contains(&principal.to_lowercase()))
     }
+}
+
+fn has_error(record: &Record, text: &str) -> bool {
+    matches!(&record.body, RecordBody::Pull(pull) if pull.error.as_ref().is_some_and(|error| error.contains(text)))
 }
 
 fn matches_image(image: &ImageFilter, record: &Record) -> bool {

@@ -136,7 +136,11 @@ impl<'a> PullTarget<'a> {
         let settings: Vec<_> = view.upstreams.iter().map(|view| &view.upstream.settings).collect();
         let namespace = view.limiting(image.namespace.as_ref());
         let target = |repository| Self { registry: view.registry.id, namespace, repository, tag };
-        image.repositories(&settings).into_iter().map(target).collect()
+        image
+            .repositories(&settings, view.namespaces.contains_key(&Namespace::docker_hub()))
+            .into_iter()
+            .map(target)
+            .collect()
     }
 }
 

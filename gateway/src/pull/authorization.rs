@@ -188,7 +188,7 @@ impl PullAuthorizer {
                 let registry = snapshot.registries.get(&registry).map(|view| Arc::clone(&view.registry));
                 let unknown = registry.zip(namespace.cloned());
                 return Err(unknown.map_or(PullError::UnknownRegistry, |(registry, namespace)| {
-                    PullError::UnknownNamespace { registry, namespace }
+                    PullError::UnknownNamespace { registry, namespace, has_path: pull.registry.is_some() }
                 }));
             }
             Err(PermitError::SignIn) => self.missing_credentials(),

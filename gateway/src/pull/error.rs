@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::range::PARTS_MAX;
 use super::route::RouteError;
-use crate::api::UNKNOWN_NAMESPACE;
+use crate::api::{UNKNOWN_NAMESPACE, WITHOUT_PATH};
 use crate::auth::challenge::ChallengeReason;
 use crate::fetch::error::FetchError;
 use crate::policy::Denial;
@@ -43,6 +43,7 @@ pub(super) enum PullError {
     UnknownNamespace {
         registry: Arc<Registry>,
         namespace: Namespace,
+        has_path: bool,
     },
     /// A rule denies the image.
     Denied {
@@ -136,7 +137,9 @@ impl PullError {
         match self {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.cause()),
             Self::Denied { denial, .. } => Some(denial.to_string()),
-            Self::UnknownNamespace { namespace, .. } => Some(format!("{UNKNOWN_NAMESPACE}{namespace}")),
+            Self::UnknownNamespace { namespace, has_path, .. } => {
+                Some(format!("{UNKNOWN_NAMESPACE}{namespace}{}", if *has_path { "" } else { WITHOUT_PATH }))
+            }
             _ => None,
         }
     }

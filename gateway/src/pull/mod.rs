@@ -167,7 +167,7 @@ impl Puller {
                 Err(error) => result = Err(error),
             }
         }
-        if let Err(PullError::UnknownNamespace { registry, namespace }) = &result {
+        if let Err(PullError::UnknownNamespace { registry, namespace, .. }) = &result {
             // Clients print nothing when a mirror refuses them.
             warn!(
                 request = ?id, registry = %registry.id, %namespace,

@@ -12,19 +12,20 @@ use super::upstream::UpstreamSettings;
 
 /// The path of a pull from Roadstead, after the host.
 const PULL_PATH: &str = "virtual_registries/container/";
-/// Options of pull commands whose value is the next word.
-const OPTIONS_WITH_VALUE: [&str; 11] = [
-    "--arch",
-    "--authfile",
-    "--cert-dir",
-    "--creds",
-    "--hosts-dir",
-    "--os",
-    "--output",
-    "--platform",
-    "--user",
-    "-o",
-    "-u",
+/// Options of pull commands that take no value. The word after any other option may be a password.
+const SWITCHES: [&str; 12] = [
+    "--all",
+    "--all-platforms",
+    "--all-tags",
+    "--insecure",
+    "--local",
+    "--plain-http",
+    "--quiet",
+    "--skip-verify",
+    "--tls-verify",
+    "-a",
+    "-k",
+    "-q",
 ];
 
 /// A parsed image reference.
@@ -45,16 +46,19 @@ pub struct ImageReference {
 #[error("is no image reference: write it as for docker pull, such as library/alpine:3.20")]
 pub struct ImageReferenceError;
 
-/// The image that a command of a container client pulls. Any other text is returned as it is.
+/// The image that a command of a container client pulls; a description if it names none or several, so that its passwords are not repeated. Any other text is returned as it is.
 pub fn without_command(text: &str) -> &str {
     let words: Vec<&str> = text.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
-    let of_skopeo = words.iter().find_map(|word| word.strip_prefix("docker://"));
-    let of_pull = || {
-        let pull = words.iter().skip(1).position(|word| *word == "pull")? + 1;
-        let is_image = |pair: &&[&str]| !pair[1].starts_with('-') && !OPTIONS_WITH_VALUE.contains(&pair[0]);
-        words[pull..].windows(2).rfind(is_image).map(|pair| pair[1])
-    };
-    of_skopeo.or_else(of_pull).unwrap_or(text.trim())
+    if let Some(image) = words.iter().find_map(|word| word.strip_prefix("docker://")) {
+        return image;
+    }
+    let Some(program) = words.iter().skip(1).position(|word| *word == "pull") else { return text.trim() };
+    let takes_value = |word: &str| word.starts_with('-') && !word.contains('=') && !SWITCHES.contains(&word);
+    let mut images = words[program + 1..].windows(2).filter(|pair| !takes_value(pair[0]) && !pair[1].starts_with('-'));
+    match (images.next(), images.next()) {
+        (Some(pair), None) => pair[1],
+        _ => "a pull command without a single image",
+    }
 }
 
 /// The part of an image's name that a registry sees: without a pull command, a host and the path of a virtual registry. The
@@ -118,18 +122,18 @@ impl ImageReference {
     }
 
     /// The repositories that it may mean at these upstreams of a registry. The first one that exists is meant.
-    pub fn repositories(&self, upstreams: &[&UpstreamSettings]) -> Vec<RepositoryName> {
+    /// `has_hub`: whether the registry has an upstream for Docker Hub.
+    pub fn repositories(&self, upstreams: &[&UpstreamSettings], has_hub: bool) -> Vec<RepositoryName> {
         let written = self.repository.clone();
         let official = self.repository_at_docker_hub();
         let is_owned = upstreams.iter().any(|upstream| !upstream.is_docker_hub() && upstream.owns.contains(&written));
-        let hubs = upstreams.iter().filter(|upstream| upstream.is_docker_hub()).count();
         if official == written || is_owned {
             vec![written]
-        } else if hubs == 0 {
+        } else if !has_hub {
             // An upstream may be a mirror of Docker Hub without saying so.
             let may_be_mirror = upstreams.iter().any(|upstream| upstream.stands_for.is_none());
             [written].into_iter().chain(may_be_mirror.then_some(official)).collect()
-        } else if hubs == upstreams.len() {
+        } else if upstreams.iter().all(|upstream| upstream.is_docker_hub()) {
             vec![official]
         } else {
             vec![official, written]
@@ -174,9 +178,13 @@ mod tests {
             "$ sudo docker image pull -q 'nginx:1.27'\n",
             "podman pull --tls-verify=false nginx:1.27 --platform linux/arm64",
             "ctr -n k8s.io images pull --user robot:secret nginx:1.27",
+            "oras pull nginx:1.27 -u robot -p secret --retry 3",
             "skopeo copy --all docker://nginx:1.27 dir:nginx",
         ] {
             assert_eq!(without_command(command), "nginx:1.27", "{command}");
+        }
+        for command in ["podman pull --creds robot:secret a b", "docker pull a && docker pull b"] {
+            assert!(command.parse::<ImageReference>().is_err() && !without_command(command).contains("secret"));
         }
         assert_eq!(without_registry("docker pull quay.io/team/*:1"), "team/*:1");
         assert_eq!(without_registry("host/virtual_registries/container/1/a/b"), "a/b");
@@ -200,7 +208,8 @@ mod tests {
             ("internal.example/tool", &[&other, &hub], &["tool"]),
             ("host/virtual_registries/container/1/tool", &[&hub], &["tool"]),
         ] {
-            let found = image.parse::<ImageReference>().unwrap().repositories(upstreams);
+            let has_hub = upstreams.iter().any(|upstream| upstream.is_docker_hub());
+            let found = image.parse::<ImageReference>().unwrap().repositories(upstreams, has_hub);
             assert_eq!(found.iter().map(RepositoryName::as_str).collect::<Vec<_>>(), expected, "{image}");
         }
     }

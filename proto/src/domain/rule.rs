@@ -127,7 +127,8 @@ impl ImagePattern {
         };
         let written = self.as_str();
         let name = written.split_once('/').filter(|(host, _)| is_served(host)).map_or(written, |(_, name)| name);
-        let is_one_word = !name.contains('/') && !name.contains("**");
+        // A star alone is no name. As `library/*`, it would outweigh rules that name something.
+        let is_one_word = !name.contains('/') && !name.contains("**") && name != "*";
         if is_one_word && namespaces.iter().any(Namespace::is_docker_hub) {
             return format!("library/{name}").parse().ok();
         }

@@ -200,6 +200,7 @@ fn a_pattern_means_at_an_upstream_what_it_means_to_docker_pull() {
         ("docker.io", "py*", Some("library/py*")),
         ("docker.io", "docker.io/nginx", Some("library/nginx")),
         ("registry-1.docker.io", "docker.io/library/**", Some("library/**")),
+        ("docker.io", "*", None),
         ("docker.io", "**", None),
         ("docker.io", "quay.io/team/app", None),
         ("quay.io", "quay.io/team/app", Some("team/app")),

@@ -1,19 +1,23 @@
 //! Checks that the names of registries, in mirror requests and in patterns, lead to upstreams.
 
-use roadstead_gateway::api::{FullRegistry, FullUpstream, Record, RecordBody, Time, UNKNOWN_NAMESPACE};
+use roadstead_gateway::api::{FullRegistry, FullUpstream, Record, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH};
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::domain::image_reference::{ImageReference, without_registry};
 use roadstead_proto::domain::namespace::Namespace;
+use roadstead_proto::domain::rule::ImagePattern;
 use roadstead_proto::domain::upstream::UpstreamSettings;
 
+use super::super::ClientError;
 use super::super::api::Api;
 use super::super::find::Named as _;
 use super::super::output::{cell, seconds};
+use super::super::runtimes::HUB;
 use super::Check;
 
 /// How far back refused mirror requests are reported.
 const REFUSALS_OF: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
-/// Failed pulls that are read, newest first.
-const FAILURES_READ: usize = 500;
+/// Refused requests that are read, newest first.
+const REFUSALS_READ: usize = 100;
 
 /// The upstreams of a registry, in no order. Empty if they cannot be read, which another check reports.
 pub(super) async fn upstreams(api: &Api, registry: &FullRegistry) -> Vec<UpstreamSettings> {
@@ -25,20 +29,25 @@ pub(super) async fn upstreams(api: &Api, registry: &FullRegistry) -> Vec<Upstrea
 
 /// Reports the registries for which clients were refused, at any gateway, and that still have no upstream. It needs a token that
 /// may read the audit log.
-pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry) -> Vec<Check> {
+pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, implies_hub: bool) -> Vec<Check> {
     let from = Time::from(SystemClock.now().before(REFUSALS_OF)).to_string();
-    let query = [("registry_id", &*registry.id().to_string()), ("failed", "true"), ("from", &from)];
-    let records = match api.list::<Record>("read the audit log", "/api/v1/audit", &query, FAILURES_READ).await {
-        Ok(records) => records,
-        Err(error) if error.is_forbidden() || error.is_not_found() => return Vec::new(),
-        Err(error) => return vec![Check::failed("mirror", &error)],
-    };
+    let mut records = Vec::new();
+    // Refusals for other registries must not hide those for Docker Hub.
+    for error in [&format!("{UNKNOWN_NAMESPACE}{HUB}"), UNKNOWN_NAMESPACE] {
+        let query = [("registry_id", &*registry.id().to_string()), ("error", error), ("from", &from)];
+        match api.list::<Record>("read the audit log", "/api/v1/audit", &query, REFUSALS_READ).await {
+            Ok(found) => records.extend(found.into_value()),
+            Err(error) if error.is_forbidden() || error.is_not_found() => return Vec::new(),
+            Err(error) => return vec![Check::failed("mirror", &error)],
+        }
+    }
     let mut known = registry.mirrors.clone();
     let mut checks = Vec::new();
-    for record in records.iter() {
+    for record in &records {
         let RecordBody::Pull(pull) = &record.body else { continue };
-        let Some(name) = pull.error.as_ref().and_then(|error| error.strip_prefix(UNKNOWN_NAMESPACE)) else { continue };
-        if known.iter().any(|known| known == name) {
+        let Some(cause) = pull.error.as_ref().and_then(|error| error.strip_prefix(UNKNOWN_NAMESPACE)) else { continue };
+        let name = cause.trim_end_matches(WITHOUT_PATH);
+        if known.iter().any(|known| known == name) || implies_hub && cause == HUB {
             continue;
         }
         known.push(name.to_owned());
@@ -55,19 +64,40 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry) 
     checks
 }
 
-/// Warns about patterns that begin with Docker Hub's name at another upstream. They do not match the images of Docker Hub there.
+/// Whether the registry has a single upstream, which serves Docker Hub to clients that use the registry prefix.
+pub(super) fn implies_hub(upstreams: &[UpstreamSettings]) -> bool {
+    matches!(upstreams, [only] if only.stands_for.is_none())
+}
+
+/// Warns about patterns that would mean images of Docker Hub, at an upstream that may be a mirror of it without saying so.
 pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
+    let is_meant_for_hub = |pattern: &&ImagePattern| {
+        let is_short = implies_hub(upstreams) && pattern.at(&[Namespace::docker_hub()]).is_some();
+        is_short || pattern.as_str().starts_with("docker.io/")
+    };
     let warning = |upstream: &UpstreamSettings| {
         let of_rules = upstream.rules.as_slice().iter().map(|rule| &rule.image);
-        let pattern =
-            of_rules.chain(upstream.owns.patterns()).find(|pattern| pattern.as_str().starts_with("docker.io/"))?;
+        let pattern = of_rules.chain(upstream.owns.patterns()).find(is_meant_for_hub)?;
         let says = format!(
-            "warning: the pattern `{}` of upstream `{}` matches only names that begin with docker.io/; if the upstream is a mirror \
-             of Docker Hub, set `--stands-for docker.io`",
+            "warning: the pattern `{}` of upstream `{}` matches no official image; if the upstream is a mirror of Docker Hub, set \
+             `--stands-for docker.io`",
             pattern.as_str(),
             cell(&upstream.name)
         );
         Some(Check::new("patterns", None, says))
     };
     upstreams.iter().filter(|upstream| !upstream.is_docker_hub()).filter_map(warning).collect()
+}
+
+/// The name below the registry's prefix that a name means, and whether it may be pulled from Docker Hub.
+pub(super) fn pulled(name: &str, upstreams: &[UpstreamSettings]) -> Result<(String, bool), ClientError> {
+    let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
+    let other_host = image.namespace.as_ref().filter(|host| !host.is_docker_hub());
+    if let Some(host) = other_host.filter(|host| !upstreams.iter().any(|upstream| upstream.serves(host))) {
+        return Err(ClientError::UnknownHost(host.to_string()));
+    }
+    let has_hub = upstreams.iter().any(UpstreamSettings::is_docker_hub);
+    let repository = image.repositories(&upstreams.iter().collect::<Vec<_>>(), has_hub).swap_remove(0);
+    let suffix = without_registry(name).trim_start_matches(|char| !matches!(char, ':' | '@'));
+    Ok((format!("{repository}{suffix}"), other_host.is_none()))
 }

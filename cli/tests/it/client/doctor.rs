@@ -180,7 +180,7 @@ async fn doctor_reports_mirror_requests_that_no_upstream_stands_for() {
     assert_eq!(console.world.status(&url).await, 404);
     console.until(|| console.doctor(&[]).out.contains("clients pull images of docker.io past the cache")).await;
     let told = console.doctor(&[]);
-    assert!(told.code == Some(1) && told.out.contains("matches only names that begin with docker.io/"), "{told:?}");
+    assert!(told.code == Some(1) && told.out.contains("matches no official image"), "{told:?}");
 
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     assert_eq!(console.world.status(&url).await, 200);

@@ -269,12 +269,12 @@ class Additions:
         image: Optional[str] = None,
         principal: Optional[str] = None,
         group_id: Optional[GroupId] = None,
-        failed: Optional[bool] = None,
+        error: Optional[str] = None,
     ) -> Iterator[AuditRecord]:
         """Iterates over the records of the audit log, newest first. Each page is fetched when it is needed.
 
-        `kind` is `pull` or `change`. `principal` filters by principal name (substring match), `failed` keeps only pulls that
-        failed. The server returns at most 10,000 records for one `end`. The iterator then raises `Invalid`; continue with
+        `kind` is `pull` or `change`. `principal` filters by principal name (substring match), `error` by the error
+        of a pull. The server returns at most 10,000 records for one `end`. The iterator then raises `Invalid`; continue with
         an earlier `end`.
         """
         query: Query = {
@@ -286,7 +286,7 @@ class Additions:
             "image": image,
             "principal": principal,
             "group_id": group_id,
-            "failed": failed,
+            "error": error,
         }
         return self._transport.pages("/api/v1/audit", query=query, continuation=("X-Looked-Back-To", "to"))
 

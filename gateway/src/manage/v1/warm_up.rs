@@ -1,7 +1,7 @@
 //! Downloads images before a client pulls them, now (WU1) or regularly (WU2 to WU4).
 
 use roadstead_proto::domain::command::{Command, UpdateRegistry};
-use roadstead_proto::domain::image_reference::ImageReference;
+use roadstead_proto::domain::image_reference::{ImageReference, without_command};
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::registry::{Registry, WarmUp};
 use tracing::info;
@@ -55,6 +55,11 @@ fn checked(images: &[String], platforms: Option<&[String]>) -> Result<Vec<Platfo
     platforms.iter().map(parse).collect()
 }
 
+/// A pasted command may contain a password, which must not be stored or logged.
+fn without_commands(images: &[String]) -> Vec<String> {
+    images.iter().map(|image| without_command(image).to_owned()).collect()
+}
+
 async fn download(call: Call, fields: WarmUpFields) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, call.id())?.id;
@@ -70,7 +75,7 @@ async fn download(call: Call, fields: WarmUpFields) -> Result<Reply, ApiError> {
             platforms: &platforms,
         };
         let mut stored = Vec::new();
-        for name in fields.images {
+        for name in without_commands(&fields.images) {
             match warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await {
                 Ok(image) => {
                     progress.send(&warmed(&name, &image.progress, true)).await;
@@ -125,6 +130,7 @@ async fn change(call: &Call, warm_up: Option<WarmUp>) -> Result<Registry, ApiErr
 async fn schedule(call: Call, fields: ScheduledWarmUpFields) -> Result<Reply, ApiError> {
     let ScheduledWarmUpFields { warm_up: WarmUpFields { images, platforms: texts }, every_hours } = fields;
     let platforms = checked(&images, texts.as_deref())?.iter().map(ToString::to_string).collect();
+    let images = without_commands(&images);
     if let Some(image) = images.iter().find(|image| image.parse::<ImageReference>().is_err()) {
         return Err(ApiError::field("images", format!("{image:?} is no image reference")));
     }

@@ -226,7 +226,7 @@ async fn a_scheduled_image_is_downloaded_without_a_request() {
     office.world.upstream().push("team/app", "1", &image);
     assert_eq!(office.reader().get(PATH).await.body["images"], json!([]));
     let scheduled = json!({ "images": ["team/app:1"], "platforms": ["linux/amd64"], "every_hours": 24 });
-    let put = office.maintainer().put(PATH, json!({ "images": ["team/app:1"] })).await;
+    let put = office.maintainer().put(PATH, json!({ "images": ["podman pull --creds me:secret team/app:1"] })).await;
     assert_eq!((put.status, &put.body), (200, &scheduled));
     assert_eq!(office.reader().get(PATH).await.body, scheduled);
     office.maintainer().put(PATH, json!({ "images": ["A"] })).await.refused("images", "\"A\" is no image reference");
