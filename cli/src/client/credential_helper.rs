@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Read as _};
 use std::process::ExitCode;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_gateway::api::LoginToken;
@@ -16,8 +19,9 @@ use url::Url;
 use super::api::{Api, ApiError, Received};
 use super::connection::{Connection, ServerAccessError, is_loopback};
 use super::logins::{Login, Logins, SavedToken};
-use crate::exit::{print, sentence};
+use crate::exit::{print, progress, sentence};
 use crate::startup::process::ProcessError;
+use crate::written::shown;
 
 /// As docker's configuration names it.
 pub(super) const NAME: &str = "roadstead";
@@ -32,6 +36,10 @@ They start this program by the name docker-credential-roadstead. `roadstead logi
 const USERNAME: &str = "login-token";
 /// Longer than any request of docker.
 const INPUT_MAX: u64 = 64 * 1024;
+/// The only answer to `get` besides credentials after which clients continue.
+const NOT_FOUND: &str = "credentials not found in native keychain";
+/// Pulls from other registries wait this long while the server is unreachable, for example outside a VPN.
+const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub(crate) enum Action {
@@ -52,64 +60,96 @@ struct Credentials {
 
 #[derive(Debug, thiserror::Error)]
 enum HelperError {
-    /// Docker recognises this text, and pulls without credentials.
-    #[error("credentials not found in native keychain")]
-    NotFound,
     #[error(transparent)]
     Access(#[from] ServerAccessError),
     #[error(transparent)]
     Process(#[from] ProcessError),
     #[error(transparent)]
     Api(#[from] ApiError),
+    #[error("{0} gave no password within {seconds} s; check that it is reachable", seconds = PASSWORD_TIMEOUT.as_secs())]
+    Timeout(String),
+    #[error("`{0}` is not the address of a server")]
+    Host(String),
     #[error("the login cannot be read or written")]
     File(#[from] io::Error),
     #[error("the request of the client cannot be read")]
     Request(#[from] serde_json::Error),
 }
 
-/// Docker shows standard output if the exit code is not 0.
+/// Answers one request of a client.
+///
+/// Builds and podman's remote client call `get` or `list` for every registry before they pull from any, and stop at the first
+/// failure. These actions therefore never fail: they answer that there are no credentials, and print the reason to standard error,
+/// which clients pass on. `store` and `erase` are what the user asked for, so their failures are reported.
 pub(crate) fn run(action: Action, variable: impl Fn(&str) -> Option<OsString>) -> ExitCode {
-    let (text, code) = match respond(action, &variable) {
-        Ok(text) => (text, ExitCode::SUCCESS),
-        Err(error) => (sentence(&error), ExitCode::FAILURE),
+    let logins = Logins::of_user(&variable).ok_or(HelperError::Access(ServerAccessError::NoHome));
+    let failed = |error: HelperError| sentence(&error);
+    let answer = match action {
+        Action::Get => logins.and_then(get).unwrap_or_else(without_credentials).ok_or_else(|| NOT_FOUND.to_owned()),
+        Action::List => {
+            let hosts = logins.and_then(|logins| list(&logins)).unwrap_or_else(without_credentials);
+            Ok(json!(hosts).to_string())
+        }
+        Action::Store => logins.and_then(|logins| store(&logins)).map(|()| String::new()).map_err(failed),
+        // Without a home directory there is no login.
+        Action::Erase => logins.map_or(Ok(()), |logins| erase(&logins)).map(|()| String::new()).map_err(failed),
     };
-    if print(&text).is_ok() { code } else { ExitCode::FAILURE }
+    // Clients read an error from standard output too.
+    let (Ok(text) | Err(text)) = &answer;
+    if print(text).is_ok() && answer.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn respond(action: Action, variable: &impl Fn(&str) -> Option<OsString>) -> Result<String, HelperError> {
-    let logins = Logins::of_user(variable).ok_or(ServerAccessError::NoHome)?;
-    match action {
-        Action::Get => {
-            let server_url = input()?.trim().to_owned();
-            let login = logins.get(host_in(&server_url))?.filter(|login| login.token.is_some());
-            let login = login.ok_or(HelperError::NotFound)?;
-            let secret = login_token(Connection::of_login(login)?)?;
-            Ok(serde_json::to_string(&Credentials { server_url, username: USERNAME.to_owned(), secret })?)
-        }
-        Action::Store => {
-            let Credentials { server_url, username, secret } = serde_json::from_str(&input()?)?;
-            // After `docker login` without a password, docker returns what it got from here.
-            if username != USERNAME {
-                let host = host_in(&server_url);
-                let login = logins.get(host).ok().flatten().or_else(|| new_login(host)).ok_or(HelperError::NotFound)?;
-                logins.save(host, &Login { token: Some(SavedToken::Token(secret)), ..login })?;
-            }
-            Ok(String::new())
-        }
-        Action::Erase => {
-            let server = input()?;
-            let host = host_in(server.trim());
-            if let Some(login) = logins.get(host)? {
-                logins.save(host, &Login { token: None, ..login })?;
-            }
-            Ok(String::new())
-        }
-        Action::List => {
-            let is_signed_in = |host: &String| matches!(logins.get(host), Ok(Some(Login { token: Some(_), .. })));
-            let hosts = logins.hosts()?.into_iter().filter(is_signed_in);
-            let hosts: BTreeMap<String, &str> = hosts.map(|host| (host, USERNAME)).collect();
-            Ok(serde_json::to_string(&hosts)?)
-        }
+#[allow(clippy::needless_pass_by_value, reason = "it is passed to `unwrap_or_else`")]
+fn without_credentials<T: Default>(error: HelperError) -> T {
+    progress(format_args!("{PROGRAM}: continuing without credentials for Roadstead: {}", sentence(&error)));
+    T::default()
+}
+
+/// The credentials as JSON. `None` if the user is not signed in to the server.
+fn get(logins: Logins) -> Result<Option<String>, HelperError> {
+    let server_url = input()?.trim().to_owned();
+    let host = host_in(&server_url).to_owned();
+    let timeout = HelperError::Timeout(shown(&host));
+    let (sender, receiver) = mpsc::channel();
+    // A thread, because a timeout of the runtime would interrupt neither a DNS lookup nor the read of a file.
+    thread::Builder::new().spawn(move || sender.send(password(&logins, &host)).is_ok()).map_err(ProcessError::from)?;
+    let Some(secret) = receiver.recv_timeout(PASSWORD_TIMEOUT).unwrap_or(Err(timeout))? else { return Ok(None) };
+    Ok(Some(serde_json::to_string(&Credentials { server_url, username: USERNAME.to_owned(), secret })?))
+}
+
+fn password(logins: &Logins, host: &str) -> Result<Option<String>, HelperError> {
+    let login = logins.get(host)?.filter(|login| login.token.is_some());
+    login.map(|login| login_token(Connection::of_login(login)?)).transpose()
+}
+
+fn list(logins: &Logins) -> Result<BTreeMap<String, &'static str>, HelperError> {
+    let is_signed_in = |host: &String| {
+        let login = logins.get(host).map_err(HelperError::from).unwrap_or_else(without_credentials);
+        login.is_some_and(|login| login.token.is_some())
+    };
+    Ok(logins.hosts()?.into_iter().filter(is_signed_in).map(|host| (host, USERNAME)).collect())
+}
+
+fn store(logins: &Logins) -> Result<(), HelperError> {
+    let Credentials { server_url, username, secret } = serde_json::from_str(&input()?)?;
+    // After `docker login` without a password, docker returns what it got from here.
+    if username == USERNAME {
+        return Ok(());
+    }
+    let host = host_in(&server_url);
+    let login = logins.get(host).ok().flatten().or_else(|| new_login(host));
+    let login = login.ok_or_else(|| HelperError::Host(shown(host)))?;
+    Ok(logins.save(host, &Login { token: Some(SavedToken::Token(secret)), ..login })?)
+}
+
+fn erase(logins: &Logins) -> Result<(), HelperError> {
+    let server = input()?;
+    let host = host_in(server.trim());
+    match logins.get(host) {
+        Ok(None) => Ok(()),
+        Ok(Some(login)) => Ok(logins.save(host, &Login { token: None, ..login })?),
+        // A damaged file may contain the token, and must not stop `podman logout --all`.
+        Err(_) => Ok(logins.remove(host).map(drop)?),
     }
 }
 

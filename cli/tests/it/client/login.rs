@@ -1,5 +1,6 @@
 //! Logins, and the passwords that docker gets for them.
 
+use std::net::TcpListener;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -22,6 +23,12 @@ fn ask_helper(console: &Console, action: &str, input: &str) -> CommandOutput {
     let mut helper = Command::new(console.world.path("bin").join(HELPER));
     helper.arg(action).env("HOME", console.world.path(""));
     run_with_input(helper, input)
+}
+
+/// Checks that the answer to `get` lets a client continue, and returns what the user sees.
+fn reason_without_credentials(answer: &CommandOutput) -> String {
+    assert_eq!((answer.code, &*answer.out), (Some(1), "credentials not found in native keychain"), "{answer:?}");
+    answer.err.clone()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,7 +64,7 @@ async fn a_login_gives_docker_a_new_password_for_each_pull() {
 
     assert_eq!(said(by_user(&console, &["logout"])).out, format!("Removed the login of {host}.\n"));
     let after = ask_helper(&console, "get", host);
-    assert_eq!((after.code, &*after.out), (Some(1), "credentials not found in native keychain"));
+    assert_eq!(reason_without_credentials(&after), "");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,7 +78,7 @@ async fn a_token_that_docker_stores_or_a_file_renews_is_used() {
     assert_eq!(said(by_user(&console, &["login", "--token-file", &file])).code, Some(0));
     console.does(&["token", "revoke", "first"]);
     console.until(|| ask_helper(&console, "get", host).code == Some(1)).await;
-    let refused = ask_helper(&console, "get", host).out;
+    let refused = reason_without_credentials(&ask_helper(&console, "get", host));
     assert!(refused.contains("requires a token") && refused.contains(&file), "{refused}");
     console.world.write("token", &token("second"));
     assert_eq!(ask_helper(&console, "get", host).code, Some(0));
@@ -95,4 +102,48 @@ async fn the_token_of_a_login_is_sent_to_its_own_url_only() {
     assert!(refused.err.contains(&other_scheme), "{refused:?}");
     std::fs::remove_file(console.world.path("token")).unwrap();
     assert_eq!(said(by_user(&console, &["logout"])).code, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_continue_without_credentials_whatever_is_wrong_with_a_login() {
+    let console = Console::new().await;
+    let helper = |action| command(&console.world.path(""), &["credential-helper", action]);
+    let logins = console.world.path(".config/roadstead/logins");
+    std::fs::create_dir_all(&logins).unwrap();
+    // It accepts connections, and never answers.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = listener.local_addr().unwrap().to_string();
+    let running = console.roadstead.url.strip_prefix("http://").unwrap();
+    for (host, mut login, reason) in [
+        (running, json!({"token": "rst_revoked"}), "run `roadstead login` with another"),
+        (running, json!({"token_file": "/absent"}), "cannot read the token from /absent"),
+        (running, json!({"token": "rst_x", "ca": "/absent"}), "cannot read the certificate authorities"),
+        (running, json!({"ca": 7}), "run `roadstead login` again"),
+        ("127.0.0.1:1", json!({"token": "rst_x"}), "is unreachable"),
+        (&silent, json!({"token": "rst_x"}), "gave no password within 5 s"),
+    ] {
+        login["url"] = format!("http://{host}").into();
+        std::fs::write(logins.join(format!("{host}.json")), login.to_string()).unwrap();
+        let shown = reason_without_credentials(&run_with_input(helper("get"), host));
+        assert!(shown.contains(reason) && !shown.contains("rst_"), "{login}: {shown}");
+        assert_eq!(said(helper("list")).code, Some(0), "{login}");
+        assert_eq!(run_with_input(helper("erase"), host).code, Some(0), "{login}");
+        assert_eq!(said(helper("list")).out, "{}", "{login}");
+    }
+
+    std::fs::remove_dir_all(&logins).unwrap();
+    std::fs::write(&logins, "no directory").unwrap();
+    let listed = said(helper("list"));
+    assert!((listed.code, &*listed.out) == (Some(0), "{}") && listed.err.contains("cannot be read"), "{listed:?}");
+    let credentials = json!({"ServerURL": running, "Username": "me", "Secret": "rst_x"}).to_string();
+    let stored = run_with_input(helper("store"), &credentials);
+    assert!(stored.code == Some(1) && stored.out.contains("cannot be read or written"), "{stored:?}");
+
+    let without_home = |action| {
+        let mut helper = helper(action);
+        helper.env_remove("HOME");
+        said(helper)
+    };
+    assert!(reason_without_credentials(&without_home("get")).contains("set HOME"));
+    assert_eq!((without_home("list").code, without_home("erase").code), (Some(0), Some(0)));
 }
