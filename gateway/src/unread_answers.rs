@@ -5,6 +5,7 @@
 //! have, and no request is refused.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -59,9 +60,26 @@ impl UnreadAnswers {
         if bytes.len() <= PIECE_BYTES {
             return Body::from(bytes);
         }
+        let whole = 0..bytes.len();
+        self.held_body(bytes, whole)
+    }
+
+    /// A response body with a part of these bytes. The part must lie within them.
+    pub fn part(&self, bytes: Bytes, part: &Range<u64>) -> Body {
+        let index = |offset| usize::try_from(offset).expect("the part is in memory");
+        let part = index(part.start)..index(part.end);
+        // A slice would keep all bytes in memory without counting them.
+        if part.len() <= PIECE_BYTES {
+            Bytes::copy_from_slice(&bytes[part]).into()
+        } else {
+            self.held_body(bytes, part)
+        }
+    }
+
+    fn held_body(&self, bytes: Bytes, unsent: Range<usize>) -> Body {
         let range = (bytes.as_ptr() as usize, bytes.len());
         let id = self.held().add(range, bytes);
-        Body::new(UnreadBody { answers: self.clone(), range, id, at: 0 })
+        Body::new(UnreadBody { answers: self.clone(), range, id, unsent })
     }
 }
 
@@ -115,14 +133,7 @@ struct UnreadBody {
     answers: UnreadAnswers,
     range: MemoryRange,
     id: u64,
-    /// Number of bytes that were sent.
-    at: usize,
-}
-
-impl UnreadBody {
-    fn length(&self) -> usize {
-        self.range.1
-    }
+    unsent: Range<usize>,
 }
 
 impl http_body::Body for UnreadBody {
@@ -130,27 +141,27 @@ impl http_body::Body for UnreadBody {
     type Error = EndedUnread;
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, EndedUnread>>> {
-        if self.at == self.length() {
+        if self.unsent.is_empty() {
             return Poll::Ready(None);
         }
-        let end = self.length().min(self.at + PIECE_BYTES);
+        let end = self.unsent.end.min(self.unsent.start + PIECE_BYTES);
         let bytes = self.answers.held().get(self.range, self.id).map(|held| {
             held.read_at = Instant::now();
             held.bytes.clone()
         });
         let Some(bytes) = bytes else { return Poll::Ready(Some(Err(EndedUnread))) };
         // A copy, because a slice would keep the whole content in memory until the client has read it.
-        let piece = Bytes::copy_from_slice(&bytes[self.at..end]);
-        self.at = end;
+        let piece = Bytes::copy_from_slice(&bytes[self.unsent.start..end]);
+        self.unsent.start = end;
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.at == self.length()
+        self.unsent.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact((self.length() - self.at) as u64)
+        SizeHint::with_exact(self.unsent.len() as u64)
     }
 }
 
@@ -196,6 +207,18 @@ mod tests {
         }
         assert_eq!(answers.held().total_bytes, 0);
         assert!(answers.held().contents.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_part_keeps_no_memory_that_is_not_counted() {
+        let answers = UnreadAnswers::default();
+        let content: Bytes = (0..=250).cycle().take(SIZE).collect();
+        let small = answers.part(content.clone(), &(5..10));
+        assert!(content.is_unique());
+        let large = answers.part(content.clone(), &(1000..100_000));
+        assert_eq!(answers.held().total_bytes, SIZE);
+        assert_eq!(small.collect().await.unwrap().to_bytes(), content[5..10]);
+        assert_eq!(large.collect().await.unwrap().to_bytes(), content[1000..100_000]);
     }
 
     #[tokio::test]

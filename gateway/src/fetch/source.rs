@@ -123,6 +123,14 @@ impl BlobSource {
         }))
     }
 
+    /// Sets the size of a download that states none. Like the size in a manifest it may be wrong, and the body then fails.
+    pub fn promise_size(&mut self, size: u64) {
+        if let ByteOrigin::Fill(_, _, promised @ None) = &mut self.origin {
+            *promised = Some(size);
+            self.size = Some(size);
+        }
+    }
+
     pub(super) fn digest(&self) -> Digest {
         match &self.origin {
             ByteOrigin::Stored(location, _) => location.key.digest,

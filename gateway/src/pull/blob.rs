@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use http::header::{IF_RANGE, LOCATION, RANGE};
+use http::header::LOCATION;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use http::{HeaderValue, Method, StatusCode, Uri};
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::EntryRef;
 use roadstead_proto::domain::image::Reference;
@@ -66,8 +66,11 @@ impl BlobResponder<'_> {
             };
             return Ok(PullResponse::new(accept_ranges(response), status, None));
         }
-        let source = self.blobs.find(permit, digest, &[]).await.map_err(failed)?;
-        let selection = selection(headers, &content_headers, &source)?;
+        let mut source = self.blobs.find(permit, digest, &[]).await.map_err(failed)?;
+        let selection = match range::requested(headers, content_headers.etag()) {
+            None => Selection::Whole,
+            Some(ranges) => self.select(permit, digest, &mut source, ranges).await?,
+        };
         // An object store serves one range per request.
         if !matches!(selection, Selection::Parts(_))
             && let Some(redirected) = self.redirected(permit, digest, &source, request).await
@@ -84,6 +87,25 @@ impl BlobResponder<'_> {
         let response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
         self.record_use(permit, digest, source.upstream);
         Ok(PullResponse::new(accept_ranges(response), source.status, Some(source.upstream)))
+    }
+
+    /// The part of a blob that a `Range` header selects.
+    async fn select(
+        &self,
+        permit: &Permit,
+        digest: &Digest,
+        source: &mut BlobSource,
+        ranges: &str,
+    ) -> Result<Selection, PullError> {
+        // `Content-Range` needs the size, which a chunked download does not state. containerd checks only the first of its
+        // parallel responses for a 206, and another gateway may have sent that one.
+        if source.size.is_none()
+            && let Ok((Some(size @ 1..), _)) = Box::pin(self.blobs.size(permit, digest)).await
+        {
+            source.promise_size(size);
+        }
+        let Some(size) = source.size else { return Ok(Selection::Whole) };
+        range::select(Some(ranges), size).map_err(|range::Unsatisfiable| PullError::Range { size })
     }
 
     /// The response with the selected part of a blob. `whole` is the head for all of it.
@@ -151,22 +173,6 @@ impl BlobResponder<'_> {
         self.record_use(permit, digest, source.upstream);
         Some(PullResponse::new(response, source.status, Some(source.upstream)))
     }
-}
-
-/// The part of a blob that the request selects.
-fn selection(
-    headers: &HeaderMap,
-    content_headers: &ContentHeaders,
-    source: &BlobSource,
-) -> Result<Selection, PullError> {
-    // `Content-Range` needs the size of the blob. Clients also accept the whole blob.
-    let Some(size) = source.size else { return Ok(Selection::Whole) };
-    // If-Range with another validator: the client has a part of other content, and needs the whole blob.
-    if headers.get(IF_RANGE).is_some_and(|value| value != content_headers.etag()) {
-        return Ok(Selection::Whole);
-    }
-    let value = headers.get(RANGE).map(|value| value.to_str().unwrap_or("bytes"));
-    range::select(value, size).map_err(|range::Unsatisfiable| PullError::Range { size })
 }
 
 fn blob_headers(digest: &Digest) -> ContentHeaders {

@@ -211,8 +211,8 @@ fn describe(error: &PullError) -> ErrorResponse {
         PullError::UnknownRegistry => ErrorResponse::plain(
             StatusCode::NOT_FOUND,
             OciCode::NameUnknown,
-            "the virtual registry does not exist: check the id after virtual_registries/container/, or the setting \
-             mirror_registry for names without that prefix",
+            "the virtual registry does not exist, or belongs to another group than the token: check the id after \
+             virtual_registries/container/, or the setting mirror_registry for names without that prefix",
         ),
         PullError::NoRegistry => ErrorResponse::plain(
             StatusCode::NOT_FOUND,
@@ -235,7 +235,7 @@ fn describe(error: &PullError) -> ErrorResponse {
                 OciCode::RangeInvalid,
                 format!(
                     "the Range header is malformed, has more than {PARTS_MAX} or overlapping ranges, or lies outside \
-                     the blob's {size} bytes"
+                     the content's {size} bytes"
                 ),
             )
         },

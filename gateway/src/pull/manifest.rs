@@ -1,5 +1,6 @@
-//! GET and HEAD of a manifest.
+//! GET and HEAD of a manifest, whole or in part.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -10,6 +11,7 @@ use roadstead_proto::domain::image::Reference;
 
 use super::error::{PullError, RequestedContent};
 use super::hint::{fetch_error, hint, image_name};
+use super::range::{self, Selection};
 use super::request::PullResponse;
 use super::respond::{ResponseHead, not_modified, respond, unchanged};
 use crate::fetch::prefetch::Prefetcher;
@@ -41,7 +43,7 @@ impl ManifestResponder<'_> {
         let resolved = self.resolver.manifest(permit, reference).await.map_err(|error| {
             fetch_error(permit, RequestedContent::Manifest, image_name(permit, reference), hint(permit), error)
         })?;
-        Ok(self.render(permit, reference, resolved, method, headers))
+        self.render(permit, reference, resolved, method, headers)
     }
 
     /// The response for a manifest that is already loaded.
@@ -52,7 +54,7 @@ impl ManifestResponder<'_> {
         resolved: Resolved,
         method: &Method,
         headers: &HeaderMap,
-    ) -> PullResponse {
+    ) -> Result<PullResponse, PullError> {
         let manifest = resolved.manifest;
         let head = ResponseHead {
             content_headers: manifest.content_headers,
@@ -75,6 +77,11 @@ impl ManifestResponder<'_> {
             self.usage.record_revalidation(permit.group(), entry);
             respond(&head, Body::empty())
         } else {
+            let size = manifest.bytes.len() as u64;
+            let part = match range::requested(headers, head.content_headers.etag()) {
+                None => None,
+                Some(ranges) => part(ranges, size)?,
+            };
             self.usage.record_download(permit.group(), entry);
             if let Some(prefetcher) = self.prefetcher.filter(|_| manifest.first_serve.take()) {
                 prefetcher.manifest_served(permit, resolved.upstream, &manifest.bytes);
@@ -82,9 +89,24 @@ impl ManifestResponder<'_> {
             if let Some(digest) = reference.digest() {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));
             }
-            self.metrics.sent(manifest.bytes.len() as u64, resolved.status.label());
-            respond(&head, self.unread.body(manifest.bytes))
+            self.metrics.sent(part.as_ref().map_or(size, |part| part.end - part.start), resolved.status.label());
+            match part {
+                None => respond(&head, self.unread.body(manifest.bytes)),
+                Some(part) => {
+                    let body = self.unread.part(manifest.bytes, &part);
+                    respond(&ResponseHead { size: Some(size), range: Some(part), ..head }, body)
+                }
+            }
         };
-        PullResponse::new(response, resolved.status, Some(resolved.upstream))
+        Ok(PullResponse::new(response, resolved.status, Some(resolved.upstream)))
+    }
+}
+
+/// The part that a `Range` header selects. `None` for the whole manifest, which also answers several ranges (RFC 9110 §14.2).
+fn part(ranges: &str, size: u64) -> Result<Option<Range<u64>>, PullError> {
+    match range::select(Some(ranges), size) {
+        Ok(Selection::Part(part)) => Ok(Some(part)),
+        Ok(Selection::Whole | Selection::Parts(_)) => Ok(None),
+        Err(range::Unsatisfiable) => Err(PullError::Range { size }),
     }
 }

@@ -5,10 +5,10 @@
 //! | `mod.rs` | the order of the steps; the limit on requests of a client (429); which pulls are audited and logged |
 //! | `authorization` | whether the client may pull, or how it has to sign in; invalid credentials for anonymous pulls |
 //! | [`route`] | which paths, methods and parameters (`ns`, `n`, `last`, `artifactType`) are valid |
-//! | [`range`] | which parts of a blob a `Range` header selects, how many are allowed, and when it is invalid (416) |
+//! | [`range`] | which parts of a blob or manifest `Range` and `If-Range` select, how many are allowed, and when it is invalid (416) |
 //! | `redirect` | when a client is redirected to the object store for a blob: method, size, network |
 //! | `multipart` | the body of a response with several ranges |
-//! | `manifest` | GET and HEAD of a manifest: 304 or body, what counts as a download, and when prefetching starts |
+//! | `manifest` | GET and HEAD of a manifest: 304, body or one range, what counts as a download, and when prefetching starts |
 //! | `blob` | GET and HEAD of a blob: whole, in parts or redirected |
 //! | `tags` | the pages of a tag list for clients, and the `Link` to the next page |
 //! | `referrers` | the response with a list of referrers, and when clients must not cache it |
@@ -240,7 +240,7 @@ impl Puller {
         let mut permit = self.authorizer.authorize(pull, request, principal_out).await?;
         authorized.set();
         let result = match self.answer_from_memory(pull, &permit, head) {
-            Some(response) => Ok(response),
+            Some(result) => result,
             // Boxed, like all futures that a pull from memory does not need. They would otherwise enlarge the future of
             // every request.
             None => {
@@ -301,7 +301,12 @@ impl Puller {
     }
 
     /// Responds from memory, without waiting. Only fresh manifests can be served in this way.
-    fn answer_from_memory(&self, pull: &Pull, permit: &Permit, head: &Parts) -> Option<PullResponse> {
+    fn answer_from_memory(
+        &self,
+        pull: &Pull,
+        permit: &Permit,
+        head: &Parts,
+    ) -> Option<Result<PullResponse, PullError>> {
         let Operation::Manifest(reference) = &pull.operation else { return None };
         let resolved = self.resolver.in_memory(permit, reference)?;
         Some(self.manifests().render(permit, reference, resolved, &head.method, &head.headers))

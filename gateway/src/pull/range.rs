@@ -2,6 +2,9 @@
 
 use std::ops::Range;
 
+use http::header::{IF_RANGE, RANGE};
+use http::{HeaderMap, HeaderValue};
+
 /// The part of a body that a `Range` header selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Selection {
@@ -21,6 +24,13 @@ const UNORDERED_PARTS_MAX: usize = 16;
 /// The ranges are malformed, too many, overlap, or lie outside the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unsatisfiable;
+
+/// The `Range` header of a GET request for the content with this entity tag. `None` if `If-Range` has another validator: the client
+/// has a part of other content, and needs the whole (RFC 9110 §13.1.5).
+pub(super) fn requested<'a>(headers: &'a HeaderMap, etag: &HeaderValue) -> Option<&'a str> {
+    let value = headers.get(RANGE)?;
+    headers.get(IF_RANGE).is_none_or(|validator| validator == etag).then(|| value.to_str().unwrap_or("bytes"))
+}
 
 /// Parses the header's value for a body of `size` bytes. A malformed byte range is an error: a client that requests a
 /// part and gets the whole may append it to the part that it has.

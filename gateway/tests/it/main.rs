@@ -35,6 +35,7 @@ mod outage_end;
 mod peers;
 mod prefetch;
 mod protocol;
+mod ranges;
 mod recording;
 mod redirects;
 mod refresh_ahead;
