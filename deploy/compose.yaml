@@ -30,9 +30,9 @@ x-cluster: &cluster
   volumes: ["secrets:/secrets:ro"]
   environment:
     ROADSTEAD_NODE: node-1:7000
-    ROADSTEAD_CLUSTER_CA: /secrets/ca.pem
-    ROADSTEAD_CLUSTER_CERTIFICATE: /secrets/admin.pem
-    ROADSTEAD_CLUSTER_KEY: /secrets/admin.key
+    ROADSTEAD_ADMIN_CA: /secrets/ca.pem
+    ROADSTEAD_ADMIN_CERTIFICATE: /secrets/admin.pem
+    ROADSTEAD_ADMIN_KEY: /secrets/admin.key
 
 x-gateway: &gateway
   <<: *roadstead

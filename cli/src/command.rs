@@ -185,6 +185,27 @@ mod tests {
         }
     }
 
+    /// An administrator exports the variables of commands, and may start a server in the same shell.
+    #[test]
+    fn servers_read_no_variable_of_another_command() {
+        fn help_of(command: &clap::Command) -> String {
+            let help = command.clone().render_long_help().to_string();
+            command.get_subcommands().map(help_of).fold(help, |all, help| all + &help)
+        }
+        let all = CommandLine::command();
+        let (servers, others): (Vec<_>, Vec<_>) =
+            all.get_subcommands().partition(|command| ["serve", "gateway", "node"].contains(&command.get_name()));
+        let variables = servers.iter().flat_map(|server| server.get_arguments()).filter_map(clap::Arg::get_env);
+        let variables: Vec<&str> = variables.map(|name| name.to_str().unwrap()).collect();
+        assert!(variables.contains(&"ROADSTEAD_CLUSTER_KEY"), "{variables:?}");
+        // `healthcheck` runs beside a server, and reads that server's address on purpose.
+        for command in others.into_iter().filter(|command| command.get_name() != "healthcheck") {
+            for word in help_of(command).split(|c: char| !c.is_ascii_alphanumeric() && c != '_') {
+                assert!(!variables.contains(&word), "{}: {word}", command.get_name());
+            }
+        }
+    }
+
     #[test]
     fn completion_scripts_contain_commands_and_options() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {

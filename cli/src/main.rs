@@ -9,7 +9,7 @@
 //! | `gateway/` | `roadstead gateway`: one of several gateways over a group of nodes |
 //! | `cluster/` | `roadstead cluster`: members, status, snapshot and restore of a cluster |
 //! | `tls/` | `roadstead tls`: the certificate authority of a cluster and its certificates |
-//! | `client/` | `registry`, `upstream`, `token`, `key`, `cache`, `apply`, `export`, `login`, `doctor`, for a running server |
+//! | `client/` | `group`, `registry`, `upstream`, `token`, `key`, `cache`, `apply`, `export`, `login`, `doctor`, for a running server |
 //! | `healthcheck.rs` | `roadstead healthcheck`: the health check of a container |
 //! | `missing_owns.rs` | the warning about a private upstream before a public one |
 //! | `upstream_table.rs` | the keys of `[[upstream]]`, for `apply` and the first start; `--upstream NAME=URL` |
@@ -47,6 +47,8 @@ use std::process::ExitCode;
 use command::Request;
 use rustix::fs::Mode;
 use rustix::process::umask;
+use serde::de::DeserializeOwned;
+use settings::Overrides;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -64,9 +66,9 @@ fn main() -> ExitCode {
     }
     // Every setting is validated before anything is bound or written.
     match request {
-        Request::Serve(options) => run_server(options.is_check(), serve::plan(options, variable), serve::run),
-        Request::Gateway(options) => run_server(options.is_check(), gateway::plan(options, variable), gateway::run),
-        Request::Node(options) => run_server(options.is_check(), node::plan(options), node::run),
+        Request::Serve(options) => run_server(options, |options| serve::plan(options, variable), serve::run),
+        Request::Gateway(options) => run_server(options, |options| gateway::plan(options, variable), gateway::run),
+        Request::Node(options) => run_server(options, node::plan, node::run),
         Request::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),
         Request::Tls(flags) => run_command(tls::plan(flags), tls::run),
         Request::Healthcheck => run_command(healthcheck::plan(variable), healthcheck::run),
@@ -77,13 +79,21 @@ fn main() -> ExitCode {
 }
 
 /// Runs a server role until it ends, or prints its settings for `--check-config`.
-fn run_server<P: Display, D: Error + 'static, E: Error + 'static>(
-    check_only: bool,
-    plan: Result<P, D>,
+fn run_server<T: clap::Args + DeserializeOwned, P: Display, D: Error + 'static, E: Error + 'static>(
+    options: Overrides<T>,
+    plan: impl FnOnce(Overrides<T>) -> Result<P, D>,
     run: impl FnOnce(P) -> Result<(), E>,
 ) -> ExitCode {
-    match plan {
+    let check_only = options.is_check();
+    let variables = options.variables().join(", ");
+    match plan(options) {
         Ok(plan) if check_only => exit::print_and_exit(&plan),
+        // Errors name flags and keys, and the value may have come from a forgotten variable.
+        Err(error) if !variables.is_empty() => {
+            let code = exit::failed(exit::USAGE, &error);
+            exit::progress(format_args!("These environment variables override the configuration file: {variables}"));
+            code
+        }
         plan => run_command(plan, run),
     }
 }

@@ -15,10 +15,10 @@ the environment variables below.";
 
 const AFTER_HELP: &str = "\
 Environment:
-  ROADSTEAD_NODE                 the address of the node to call (HOST:PORT), as --node
-  ROADSTEAD_CLUSTER_CA           as --cluster-ca
-  ROADSTEAD_CLUSTER_CERTIFICATE  as --cluster-certificate
-  ROADSTEAD_CLUSTER_KEY          as --cluster-key
+  ROADSTEAD_NODE               the address of the node to call (HOST:PORT), as --node
+  ROADSTEAD_ADMIN_CA           as --cluster-ca
+  ROADSTEAD_ADMIN_CERTIFICATE  as --cluster-certificate
+  ROADSTEAD_ADMIN_KEY          as --cluster-key
 
 Examples:
   roadstead cluster init --node 10.0.0.1:7000
@@ -55,6 +55,7 @@ pub(crate) enum Command {
 // Address of the node, and certificates for it.
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct NodeAccess {
     /// The address of the node to call [default: 127.0.0.1:7000] [environment: ROADSTEAD_NODE]
     #[arg(long, value_name = "HOST:PORT")]

@@ -20,11 +20,13 @@ mod members;
 mod status;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::rpc::ProcessRole;
 
-use crate::settings::tls::TlsError;
+use crate::exit::sentence;
+use crate::settings::tls::{ClusterTlsOptions, TlsError};
 use crate::startup::process::ProcessError;
 use crate::written::HostPort;
 use backup::BackupError;
@@ -33,6 +35,10 @@ use flags::{Add, Command, NodeAccess, Restore};
 pub(crate) use flags::{Flags, LONG_ABOUT};
 
 const NODE_VARIABLE: &str = "ROADSTEAD_NODE";
+// Servers do not read these variables, so they start in the shell of an administrator.
+const CA_VARIABLE: &str = "ROADSTEAD_ADMIN_CA";
+const CERTIFICATE_VARIABLE: &str = "ROADSTEAD_ADMIN_CERTIFICATE";
+const KEY_VARIABLE: &str = "ROADSTEAD_ADMIN_KEY";
 /// Default address of `roadstead node`.
 const DEFAULT_NODE: &str = "127.0.0.1:7000";
 
@@ -52,12 +58,12 @@ pub(crate) enum Request {
     Add { node: u64, address: HostPort, voter: bool },
     Remove { node: u64 },
     Transfer { to: Option<u64> },
-    Snapshot { out: std::path::PathBuf, local: bool },
+    Snapshot { out: PathBuf, local: bool },
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanError {
-    #[error(transparent)]
+    #[error("{}; without flags, the files are those of {CA_VARIABLE}, {CERTIFICATE_VARIABLE} and {KEY_VARIABLE}", sentence(.0))]
     Tls(#[from] TlsError),
     #[error("{NODE_VARIABLE} is not a valid address: set it to HOST:PORT, such as 10.0.0.1:7000, or use --node")]
     Variable,
@@ -97,6 +103,12 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
             text.into_string().ok().and_then(|text| text.parse().ok()).ok_or(PlanError::Variable)?
         }
         (None, _) => DEFAULT_NODE.parse().expect("the default is HOST:PORT"),
+    };
+    let file = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let cluster_tls = ClusterTlsOptions {
+        ca: cluster_tls.ca.or_else(|| file(CA_VARIABLE)),
+        certificate: cluster_tls.certificate.or_else(|| file(CERTIFICATE_VARIABLE)),
+        key: cluster_tls.key.or_else(|| file(KEY_VARIABLE)),
     };
     let identity = cluster_tls.identity(ProcessRole::Admin)?;
     Ok(Plan::Call(Admin::new(node, identity), request))

@@ -8,6 +8,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -35,6 +36,14 @@ impl<T: Args + DeserializeOwned> Overrides<T> {
     /// Whether the role should print its settings instead of starting.
     pub(crate) fn is_check(&self) -> bool {
         self.file.check_config
+    }
+
+    /// The names of the environment variables that set an option.
+    pub(crate) fn variables(&self) -> Vec<String> {
+        let is_set =
+            |argument: &&Arg| self.matches.value_source(argument.get_id().as_str()) == Some(ValueSource::EnvVariable);
+        let command = Self::augment_args(Command::new("roadstead"));
+        command.get_arguments().filter(is_set).filter_map(variable).map(str::to_owned).collect()
     }
 
     /// Reads the configuration file, if one is named, and overrides its keys.

@@ -21,15 +21,15 @@ use serde::{Deserialize, Serialize};
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ClusterTlsOptions {
     /// Certificate authority (PEM) of the nodes, gateways and administrators, as `roadstead tls init` creates it
-    #[arg(id = "cluster-ca", long, env = "ROADSTEAD_CLUSTER_CA", value_name = "FILE")]
+    #[arg(id = "cluster-ca", long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
     /// Certificate (PEM) of this process, as `roadstead tls issue` creates it
-    #[arg(id = "cluster-certificate", long, env = "ROADSTEAD_CLUSTER_CERTIFICATE", value_name = "FILE")]
+    #[arg(id = "cluster-certificate", long, value_name = "FILE")]
     pub(crate) certificate: Option<PathBuf>,
 
     /// Private key (PEM) of that certificate
-    #[arg(id = "cluster-key", long, env = "ROADSTEAD_CLUSTER_KEY", value_name = "FILE")]
+    #[arg(id = "cluster-key", long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
 }
 

@@ -172,7 +172,7 @@ impl fmt::Display for TlsOutput {
                     ProcessRole::Admin => {
                         writeln!(
                             f,
-                            "  export ROADSTEAD_CLUSTER_CA={ca} ROADSTEAD_CLUSTER_CERTIFICATE={certificate} ROADSTEAD_CLUSTER_KEY={key}"
+                            "  export ROADSTEAD_ADMIN_CA={ca} ROADSTEAD_ADMIN_CERTIFICATE={certificate} ROADSTEAD_ADMIN_KEY={key}"
                         )?;
                         writeln!(f, "  roadstead cluster status --node HOST:PORT")
                     }

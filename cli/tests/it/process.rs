@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Variables that would make a test depend on the user's environment.
-const REMOVED_VARIABLES: [&str; 17] = [
+const REMOVED_VARIABLES: [&str; 20] = [
     "ROADSTEAD_URL",
     "ROADSTEAD_TOKEN",
     "ROADSTEAD_ADMIN_TOKEN",
@@ -20,6 +20,9 @@ const REMOVED_VARIABLES: [&str; 17] = [
     "ROADSTEAD_CLUSTER_CA",
     "ROADSTEAD_CLUSTER_CERTIFICATE",
     "ROADSTEAD_CLUSTER_KEY",
+    "ROADSTEAD_ADMIN_CA",
+    "ROADSTEAD_ADMIN_CERTIFICATE",
+    "ROADSTEAD_ADMIN_KEY",
     "RUST_LOG",
     "HTTP_PROXY",
     "HTTPS_PROXY",

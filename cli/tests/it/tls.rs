@@ -92,7 +92,7 @@ fn a_certificate_is_not_overwritten_and_its_use_is_printed() {
     assert!(told.contains("roadstead gateway --cluster-ca ./roadstead-tls/ca.pem"), "{told}");
     assert_eq!((mode(&authority.file("gw-a.pem")), mode(&authority.file("gw-a.key"))), (0o644, 0o600));
     let told = said(directory, &["tls", "issue", "--role", "admin"]);
-    assert!(told.contains("export ROADSTEAD_CLUSTER_CA=./roadstead-tls/ca.pem"), "{told}");
+    assert!(told.contains("export ROADSTEAD_ADMIN_CA=./roadstead-tls/ca.pem"), "{told}");
 
     for (args, code, part) in [
         (&["--role", "gateway", "--name", "gw-a"][..], 1, "gw-a.key already exists"),

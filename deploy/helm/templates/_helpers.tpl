@@ -70,6 +70,9 @@ securityContext:
 - {name: ROADSTEAD_CLUSTER_CA, value: /etc/roadstead/cluster/ca.crt}
 - {name: ROADSTEAD_CLUSTER_CERTIFICATE, value: /etc/roadstead/cluster/tls.crt}
 - {name: ROADSTEAD_CLUSTER_KEY, value: /etc/roadstead/cluster/tls.key}
+- {name: ROADSTEAD_ADMIN_CA, value: /etc/roadstead/cluster/ca.crt}
+- {name: ROADSTEAD_ADMIN_CERTIFICATE, value: /etc/roadstead/cluster/tls.crt}
+- {name: ROADSTEAD_ADMIN_KEY, value: /etc/roadstead/cluster/tls.key}
 {{- end }}
 
 {{- /* Where pods run: (list . VALUES COMPONENT). */}}

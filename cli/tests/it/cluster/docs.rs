@@ -124,3 +124,22 @@ fn the_documented_commands_create_a_cluster() {
     assert!(page.directory().join("metadata.snapshot").exists());
     gateways.into_iter().chain(nodes).for_each(|process| drop(process.stop()));
 }
+
+#[test]
+fn a_gateway_starts_in_the_shell_of_an_administrator() {
+    let page = Page::new();
+    page.run(&["certificates", "key"]);
+    let file = "[cluster]\nnodes = ['127.0.0.1:1']\nshared_directory = 'blobs'\nsecret_key_file = 'secret-key'\n\
+        [cluster_tls]\nca = 'roadstead-tls/ca.pem'\ncertificate = 'roadstead-tls/gw-a.pem'\nkey = 'roadstead-tls/gw-a.key'";
+    std::fs::write(page.directory().join("gateway.toml"), file).unwrap();
+    let check_after = |exports: &str| {
+        let script = format!("{exports}\nroadstead gateway --config gateway.toml --check-config");
+        let output = page.shell(&script).output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+    assert_eq!(check_after(&page.commands("commands: members")[..2].join("\n")), (Some(0), String::new()));
+
+    let (code, said) = check_after("export ROADSTEAD_CLUSTER_CERTIFICATE=roadstead-tls/admin.pem");
+    assert_eq!(code, Some(64));
+    assert!(said.ends_with("override the configuration file: ROADSTEAD_CLUSTER_CERTIFICATE\n"), "{said}");
+}
