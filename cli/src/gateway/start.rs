@@ -119,6 +119,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let mut banner = banner(&directory, &cluster.options, configured, token, &at);
     banner.details.insert(0, ("Gateway", format!("{} in region {}", gateway_id.0, cluster.region)));
     banner.anonymous_pull |= anonymous_pull.is_possible();
+    banner.public_url.clone_from(&settings.public_url);
     banner.has_tls = settings.certificate.is_some();
     banner.warnings.extend(warning);
     let of_gateway = plane::GatewayDirectories {

@@ -102,6 +102,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let of_registry = Banner::of(first_start::first_registry(&configuration));
     let banner = Banner {
         listen: listeners.pulls_at,
+        public_url: settings.public_url.clone(),
         admin: listeners.admin_at,
         has_tls: settings.certificate.is_some(),
         data_dir: directory.path().to_owned(),

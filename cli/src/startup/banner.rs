@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
+use roadstead_proto::domain::identity::WebUrl;
 use roadstead_proto::domain::registry::{Registry, RegistryId};
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::Upstream;
@@ -16,6 +17,8 @@ use crate::written::shell_word;
 pub(crate) struct Banner {
     /// Listen address for clients.
     pub(crate) listen: SocketAddr,
+    /// The URL of clients, if it differs from the listen address.
+    pub(crate) public_url: Option<WebUrl>,
     /// Listen address for metrics and health probes.
     pub(crate) admin: SocketAddr,
     /// Whether both listeners use TLS.
@@ -45,6 +48,7 @@ impl Banner {
         let named = |upstream: &&Upstream| (upstream.settings.name.clone(), upstream.settings.url.to_string());
         Self {
             listen: nowhere,
+            public_url: None,
             admin: nowhere,
             has_tls: false,
             data_dir: PathBuf::new(),
@@ -58,9 +62,26 @@ impl Banner {
         }
     }
 
+    fn scheme(&self) -> &'static str {
+        if self.has_tls { "https" } else { "http" }
+    }
+
+    /// The URL at which clients reach the server.
+    fn url(&self) -> String {
+        match &self.public_url {
+            Some(url) => url.as_str().trim_end_matches('/').to_owned(),
+            None => format!("{}://{}", self.scheme(), reachable(self.listen)),
+        }
+    }
+
+    /// The host in image names, with its port.
+    fn host(&self) -> String {
+        self.url().split('/').nth(2).unwrap_or_default().to_owned()
+    }
+
     /// Prefix of image names.
     fn prefix(&self) -> Option<String> {
-        Some(format!("{}/virtual_registries/container/{}/", reachable(self.listen), self.registry?))
+        Some(format!("{}/virtual_registries/container/{}/", self.host(), self.registry?))
     }
 }
 
@@ -78,6 +99,9 @@ impl fmt::Display for Banner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Roadstead {} is ready.\n", env!("CARGO_PKG_VERSION"))?;
         match self.prefix() {
+            Some(prefix) if self.public_url.is_some() => {
+                write!(f, "  Pull prefix  {prefix}\n  Listens at   {}", reachable(self.listen))?;
+            }
             Some(prefix) => write!(f, "  Pull prefix  {prefix}")?,
             None => write!(f, "  Listens at   {}", reachable(self.listen))?,
         }
@@ -94,15 +118,14 @@ impl fmt::Display for Banner {
         for (label, value) in &self.details {
             writeln!(f, "  {label:<11}  {value}")?;
         }
-        let scheme = if self.has_tls { "https" } else { "http" };
-        writeln!(f, "  Metrics      {scheme}://{}/metrics", reachable(self.admin))?;
+        writeln!(f, "  Metrics      {}://{}/metrics", self.scheme(), reachable(self.admin))?;
         writeln!(f, "  Data         {}", self.data_dir.display())?;
         for warning in &self.warnings {
             writeln!(f, "\nWarning: {warning}.")?;
         }
         if !self.anonymous_pull {
-            let host = reachable(self.listen);
-            writeln!(f, "\nPulls need a token, because other machines reach {}. Sign in first:\n", self.listen)?;
+            let host = self.host();
+            writeln!(f, "\nPulls need a token. Sign in first:\n")?;
             match self.token.as_ref().map(|(_, origin)| origin) {
                 Some(AdminTokenSource::Made(path) | AdminTokenSource::File(path)) => {
                     let file = shell_word(path);
@@ -118,8 +141,7 @@ impl fmt::Display for Banner {
         writeln!(f, "\nThe first command to try:\n")?;
         let Some(prefix) = self.prefix() else {
             // The last registry was deleted. The next one is created like any other.
-            let server = reachable(self.listen);
-            return writeln!(f, "  roadstead registry create NAME --url {scheme}://{server}\n");
+            return writeln!(f, "  roadstead registry create NAME --url {}\n", self.url());
         };
         // For other upstreams, no image is known to exist.
         let image = if self.has_docker_hub { "library/alpine:3.20" } else { "REPOSITORY:TAG" };
@@ -153,6 +175,7 @@ mod tests {
     fn banner() -> Banner {
         Banner {
             listen: "127.0.0.1:8080".parse().unwrap(),
+            public_url: None,
             admin: "127.0.0.1:8081".parse().unwrap(),
             has_tls: false,
             data_dir: "/data".into(),
@@ -216,7 +239,7 @@ The first command to try:
         let shown = open.to_string();
         for part in [
             "Pull prefix  127.0.0.1:8080/virtual_registries/container/1/  (and port 8080 of every other address",
-            "Pulls need a token, because other machines reach 0.0.0.0:8080.",
+            "Pulls need a token.",
             "docker login --username admin --password-stdin 127.0.0.1:8080 < /data/admin-token\n",
         ] {
             assert!(shown.contains(part), "{shown}");
@@ -241,6 +264,20 @@ The first command to try:
         let shown = Banner { registry: None, upstreams: Vec::new(), ..banner() }.to_string();
         let ends = "\nThe first command to try:\n\n  roadstead registry create NAME --url http://127.0.0.1:8080\n\n";
         assert!(shown.ends_with(ends) && shown.contains("  Listens at   127.0.0.1:8080\n"), "{shown}");
+    }
+
+    #[test]
+    fn commands_use_the_public_url() {
+        let public = Banner { public_url: "https://images.example/".parse().ok(), anonymous_pull: false, ..banner() };
+        let shown = public.to_string();
+        for part in [
+            "Pull prefix  images.example/virtual_registries/container/1/\n  Listens at   127.0.0.1:8080\n",
+            "--password-stdin images.example < ",
+            "docker pull images.example/virtual_registries/container/1/library/alpine:3.20\n",
+        ] {
+            assert!(shown.contains(part), "{shown}");
+        }
+        assert!(Banner { registry: None, ..public }.to_string().contains(" --url https://images.example\n"));
     }
 
     #[test]

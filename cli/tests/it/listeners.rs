@@ -49,7 +49,7 @@ async fn clients_of_other_machines_need_a_token() {
     let mut command = command(&world.path(""), &args);
     command.args(["--upstream", &upstream]).args(TO_LOOPBACK);
     let roadstead = Roadstead::start(command);
-    assert!(roadstead.printed_line("Pulls need a token").contains("0.0.0.0:"));
+    roadstead.printed_line("Pulls need a token");
     let login = roadstead.printed_line("  docker login ");
     assert!(login.contains("--password-stdin 127.0.0.1:"), "{login}");
 
@@ -62,4 +62,12 @@ async fn clients_of_other_machines_need_a_token() {
     let token = world.admin_token();
     assert_eq!(request().basic_auth("admin", Some(token)).send().await.unwrap().status(), 200);
     roadstead.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_prints_the_public_url() {
+    let world = World::new().await;
+    let roadstead = Roadstead::start(world.serve(&["--public-url", "https://images.example"]));
+    assert_eq!(roadstead.prefix, "images.example/virtual_registries/container/1/");
+    assert!(roadstead.field("Listens at").starts_with("127.0.0.1:"));
 }
