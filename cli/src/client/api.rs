@@ -9,6 +9,7 @@ use std::time::Duration;
 use reqwest::tls::TlsInfo;
 use reqwest::{Client, Method, Response, StatusCode, redirect};
 use roadstead_gateway::secret_parts::has_secret;
+use roadstead_proto::domain::image_reference::without_command;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::rpc::identity::expiry;
@@ -19,8 +20,8 @@ use url::Url;
 
 use super::connection::{Connection, TOKEN_VARIABLE, TokenSource, URL_VARIABLE, is_loopback};
 use super::logins::host_of;
+use super::not_found;
 use crate::written::shown;
-use roadstead_proto::domain::image_reference::without_command;
 
 /// Long enough for a connection test, which waits for the upstream.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,8 +103,8 @@ pub(crate) enum ApiError {
         "cannot {action}: the token's role is too low; use a token with a higher role, see `roadstead token create --help`"
     )]
     Forbidden { action: String },
-    #[error("cannot {action}: the object does not exist at {url}, or belongs to another group")]
-    NotFound { action: String, url: String },
+    #[error("cannot {action}: {missing}")]
+    NotFound { action: String, missing: String },
     /// The server rejected the request and changed nothing.
     #[error("cannot {action}: {reason}")]
     Refused { action: String, reason: String },
@@ -165,6 +166,10 @@ impl Api {
 
     pub(super) fn address(&self) -> &Url {
         &self.url
+    }
+
+    pub(super) fn has_token(&self) -> bool {
+        self.token.is_some()
     }
 
     /// Whether the server has a certificate that other machines may not trust.
@@ -302,6 +307,7 @@ impl Api {
             value.set_sensitive(true);
             request = request.header("private-token", value);
         }
+        let missing = not_found::describe(path, query, body.as_deref().unwrap_or_default());
         if let Some(body) = body {
             let has_token = |token: &Secret| has_secret(&String::from_utf8_lossy(&body), token.expose());
             if self.token.as_ref().is_some_and(has_token) {
@@ -312,7 +318,7 @@ impl Api {
             request = request.header("content-type", "application/json").body(body);
         }
         let response = request.timeout(timeout).send().await.map_err(|error| self.failure(action, &error))?;
-        if response.status().is_success() { Ok(response) } else { Err(self.refused(action, response).await) }
+        if response.status().is_success() { Ok(response) } else { Err(self.refused(action, response, missing).await) }
     }
 
     async fn json(&self, action: &impl Display, response: Response) -> Result<Value, ApiError> {
@@ -340,7 +346,8 @@ impl Api {
         Ok(body)
     }
 
-    async fn refused(&self, action: &impl Display, response: Response) -> ApiError {
+    /// `missing` is the text for a 404.
+    async fn refused(&self, action: &impl Display, response: Response, missing: String) -> ApiError {
         let status = response.status();
         // Without a body, the status describes the error.
         let body = self.body(action, response).await.unwrap_or_default();
@@ -351,7 +358,7 @@ impl Api {
             401 => ApiError::Unauthorized { action: action_text, url, advice: self.advice_of_token() },
             403 => ApiError::Forbidden { action: action_text },
             404 if message.is_none() => self.not_roadstead(action, "404 without a message"),
-            404 => ApiError::NotFound { action: action_text, url },
+            404 => ApiError::NotFound { action: action_text, missing },
             400 | 409 | 422 => {
                 let reason = message.unwrap_or_else(|| format!("{url} answers {status}"));
                 ApiError::Refused { action: action_text, reason }

@@ -1,5 +1,6 @@
 //! `roadstead client-config`: the configuration with which a client pulls images of Docker Hub through the server.
 
+use roadstead_gateway::api::FullRegistry;
 use serde_json::json;
 
 use super::ClientError;
@@ -20,9 +21,9 @@ of the registry.";
 pub(crate) struct Flags {
     #[arg(value_enum, value_name = "CLIENT")]
     client: ConfiguredClient,
-    /// The registry that the client uses, by number or name
-    #[arg(long, value_name = "REGISTRY", default_value = "1")]
-    registry: String,
+    /// The registry that the client uses, by number or name [default: number 1, or the only one that the token can read]
+    #[arg(long, value_name = "REGISTRY")]
+    registry: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -101,10 +102,11 @@ impl ConfiguredClient {
 }
 
 pub(super) async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
-    // Without a name, no request is sent, so that no token is needed on the machine.
-    let registry = match flags.registry.parse() {
-        Ok(number) => number,
-        Err(_) => find::registry(api, Some(&flags.registry)).await?.id(),
+    // No request is sent for a number, so that no token is needed on the machine.
+    let registry = match flags.registry.as_deref() {
+        Some(name) => find::number::<FullRegistry>(api, name).await?,
+        None if api.has_token() => find::registry(api, None).await?.id(),
+        None => 1,
     };
     let address = Address::of(api.address(), registry);
     let ConfigurationSnippet { path, content } = flags.client.configuration(&address);

@@ -22,8 +22,10 @@ pub(super) async fn run(api: &Api, flags: &Flags) -> Result<CommandOutput, Clien
     let group = match &flags.group {
         None => None,
         Some(name) => {
-            let absent = || FindError::Absent { kind: "group", name: shown(name), advice: String::new() };
-            Some(actual.group(name).ok_or_else(absent)?)
+            let advice = "; see `roadstead group list`".to_owned();
+            let absent = || FindError::Absent { kind: "group", name: shown(name), advice };
+            let exists = |id: &u64| actual.has_group(*id);
+            Some(actual.group(name).filter(exists).ok_or_else(absent)?)
         }
     };
     let file = write::file(&actual, group)?;

@@ -8,6 +8,8 @@
 //! | `password.rs` | reads an upstream's password from standard input, a file or a variable |
 //! | `arguments.rs` | `--output` formats; arguments that are names or durations |
 //! | `find.rs` | finds a registry or an upstream by number or name; which registry counts if none is named |
+//! | `not_found.rs` | which objects the error for a 404 names |
+//! | `group.rs` | `group`: list, create |
 //! | `registry.rs` | `registry`: list, create, show, update, delete, purge |
 //! | `upstream/` | `upstream`: list, add, update, delete, test, and its place in the lookup order |
 //! | `rules.rs` | the text form of a rule, such as `deny internal/**`, and files with rules |
@@ -46,11 +48,13 @@ mod doctor;
 mod explain;
 mod export;
 mod find;
+mod group;
 mod image_list;
 mod key;
 mod login;
 mod logins;
 mod maintenance;
+mod not_found;
 mod output;
 mod password;
 mod registry;
@@ -88,6 +92,9 @@ Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment
 /// The commands, as typed.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
+    /// List and create groups, which keep teams apart
+    #[command(long_about = group::LONG_ABOUT, after_help = AFTER_HELP)]
+    Group(Of<group::Command>),
     /// Create, show, change and delete virtual registries
     #[command(after_help = AFTER_HELP)]
     Registry(Of<registry::Command>),
@@ -155,6 +162,7 @@ pub(crate) struct Plan {
 /// All files and variables that the task needs have been read.
 #[derive(Debug)]
 enum Task {
+    Group(group::Command),
     Registry(registry::Command),
     Upstream(upstream::Task),
     Token(token::Command),
@@ -254,6 +262,7 @@ pub(crate) fn plan(command: Command, variable: impl Fn(&str) -> Option<OsString>
             let connection = Connection::of_login(Login { url, token: None, ca: None })?;
             return Ok(Plan { connection, format: command.access.output, task: Task::Logout(files) });
         }
+        Command::Group(command) => (command.access, Task::Group(command.command)),
         Command::Registry(command) => (command.access, Task::Registry(registry::checked(command.command)?)),
         Command::Upstream(command) => (command.access, Task::Upstream(upstream::plan(command.command, &variable)?)),
         Command::Token(command) => (command.access, Task::Token(command.command)),
@@ -281,6 +290,7 @@ pub(crate) fn run(plan: Plan) -> Result<(), ClientError> {
             }
         };
         match plan.task {
+            Task::Group(command) => say(group::run(&api, command).await?),
             Task::Registry(command) => say(registry::run(&api, command).await?),
             Task::Upstream(task) => upstream::run(&api, task, say).await?,
             Task::Token(command) => say(token::run(&api, command).await?),

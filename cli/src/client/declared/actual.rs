@@ -40,6 +40,10 @@ impl Actual {
         self.groups.iter().find(|group| group.path == name).map(|group| group.id)
     }
 
+    pub(in super::super) fn has_group(&self, id: u64) -> bool {
+        self.groups.iter().any(|group| group.id == id)
+    }
+
     /// Normalizes a group that is given by number or path.
     pub(super) fn normalized(&self, group: &str) -> String {
         self.group(group).map_or_else(|| group.to_owned(), |group| self.path(group))

@@ -6,6 +6,7 @@
 //! | `refusals.rs` | error messages |
 //! | `nouns.rs` | registries, upstreams, tokens and caches |
 //! | `image_names.rs` | the names of images in all commands, and in the files of `cache warm` |
+//! | `teams.rs` | groups, and the page about a second team |
 //! | `login.rs` | `login`, and the credential helper of docker |
 //! | `declared.rs` | `apply` and `export` |
 //! | `doctor.rs` | `doctor` |
@@ -17,3 +18,4 @@ mod image_names;
 mod login;
 mod nouns;
 mod refusals;
+mod teams;

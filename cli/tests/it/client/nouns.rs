@@ -27,7 +27,7 @@ async fn a_registry_is_created_changed_and_deleted() {
     assert_eq!(console.does(&["registry", "delete", "nightly"]), "Deleted registry 2.\n");
     let absent = console.fails(1, &["registry", "show", "nightly"]);
     assert!(absent.contains("there is no registry `nightly`; see `roadstead registry list`"), "{absent}");
-    assert!(console.fails(1, &["registry", "show", "2"]).contains("the object does not exist"));
+    assert!(console.fails(1, &["registry", "show", "2"]).contains("registry `2` does not exist"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,96 @@
+//! Groups, and the commands of the page about a second team.
+
+use std::path::Path;
+use std::process::Command;
+
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Upstream};
+
+use super::console::{Console, said};
+use crate::process::Roadstead;
+use crate::world::{REPOSITORY, TAG, World};
+
+const PAGE: &str = include_str!("../../../../docs/operators/second-team.md");
+
+/// Runs all `roadstead` commands of the page in one shell of the administrator.
+fn run_page(console: &Console, private_registry: &str) -> String {
+    let commands =
+        PAGE.lines().filter_map(|line| line.strip_prefix("$ ")).filter(|line| line.starts_with("roadstead "));
+    let script = commands.collect::<Vec<_>>().join("\n").replace("https://registry.team-b.example", private_registry);
+    let roadstead = console.command(&[]);
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-ec", &script]).current_dir(console.world.path("")).env_clear();
+    shell.envs(roadstead.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let directory = Path::new(roadstead.get_program()).parent().unwrap();
+    shell.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH").unwrap()));
+    let output = said(shell);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output.out
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_documented_commands_give_a_team_its_own_images() {
+    let world = World::new().await;
+    let hub = format!("docker-hub={}", world.upstream.url());
+    let roadstead = Roadstead::start(world.serve(&["--upstream", &hub, "--anonymous-pull", "false"]));
+    let console = Console { world, roadstead };
+    let auth = Auth::Basic(Credentials { user: "robot".into(), password: "secret".into() });
+    let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
+    private.push("team-b/app", "1.0", &Image::builder(2).layers(&[10]).build());
+    console.world.write("robot.password", "secret");
+    let printed = run_page(&console, &private.url());
+    assert!(printed.contains("container/2\"]"), "containerd is configured for the registry of the team: {printed}");
+
+    let ours = std::fs::read_to_string(console.world.path("team-b-ci.token")).unwrap();
+    let theirs = console.json(&["token", "create", "first-team"])["token"].as_str().unwrap().to_owned();
+    let public = format!("{REPOSITORY}/manifests/{TAG}");
+    for (token, registry, image, is_served) in [
+        (ours.trim(), 2, "team-b/app/manifests/1.0", true),
+        (ours.trim(), 2, &public, true),
+        (ours.trim(), 1, &public, false),
+        (&theirs, 1, &public, true),
+        (&theirs, 2, "team-b/app/manifests/1.0", false),
+        (&theirs, 1, "team-b/app/manifests/1.0", false),
+    ] {
+        let url = format!("{}/v2/virtual_registries/container/{registry}/{image}", console.roadstead.url);
+        let response = console.world.client.get(url).basic_auth("ci", Some(token)).send().await.unwrap();
+        assert_eq!(response.status().is_success(), is_served, "{image} of registry {registry}: {response:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_admins_create_groups_and_each_only_once() {
+    let console = Console::new().await;
+    assert_eq!(console.json(&["group", "create", "a/b", "--registry", "ci"])["path"], "a/b");
+    assert_eq!(console.json(&["registry", "list", "--group", "a/b"])[0]["name"], "ci");
+    assert!(console.fails(1, &["group", "create", "a/b"]).contains("it exists already"));
+    assert!(console.fails(1, &["group", "create", "a b"]).contains("cannot create group `a b`"));
+    let token = console.json(&["token", "create", "lead", "--group", "a/b", "--role", "maintainer"]);
+    console.world.write("token", token["token"].as_str().unwrap());
+    assert!(console.fails(1, &["group", "create", "c", "--token-file", "token"]).contains("role is too low"));
+    assert_eq!(console.json(&["group", "list"]).as_array().unwrap().len(), 2);
+    assert!(!console.does(&["group", "list", "--token-file", "token"]).contains("default"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_name_what_is_missing() {
+    let console = Console::new().await;
+    for (command, missing, list) in [
+        ("token create ci --group team-a", "group `team-a`", "group list"),
+        ("token list --group team-a", "group `team-a`", "group list"),
+        ("registry list --group 9", "group `9`", "group list"),
+        ("upstream list --group a/b", "group `a/b`", "group list"),
+        ("cache du --group team-a", "group `team-a`", "group list"),
+        ("cache unused --group team-a", "group `team-a`", "group list"),
+        ("export --group team-a", "group `team-a`", "group list"),
+        ("export --group 9", "group `9`", "group list"),
+        ("registry delete 9", "registry `9`", "registry list"),
+        ("upstream add a https://a.example --registry 9", "registry `9`", "registry list"),
+        ("upstream link 9 --registry 1", "upstream `9`", "upstream list"),
+        ("token revoke 9", "token `9`", "token list"),
+        ("key retire 9", "signing key `9`", "key signing"),
+    ] {
+        let refused = console.fails(1, &command.split(' ').collect::<Vec<_>>());
+        assert!(refused.contains(missing) && refused.contains(&format!("`roadstead {list}`")), "{command}: {refused}");
+    }
+}
