@@ -8,7 +8,8 @@ MCR and Quay. After that, the stored configuration applies: if later starts conf
 and ignores them.
 
 Clients pull from <listen>/virtual_registries/container/1/<repository>. If --listen is a loopback address, pulls need no token.
-Otherwise they need the admin token: `docker login` with any user name and the token as password.
+On other addresses, and with --public-url or --trusted-proxy, they need a token, such as the admin token: `docker login` with any
+user name and the token as password.
 
 An option overrides its environment variable, and a variable overrides the configuration file. An empty variable counts as unset.";
 

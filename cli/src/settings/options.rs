@@ -59,12 +59,13 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "URL")]
     pub(crate) public_url: Option<String>,
 
-    /// Network of proxies and load balancers in front of this server, such as `10.0.0.0/8` or `192.168.1.7`. May be repeated.
+    /// Network of proxies and load balancers in front of this server, such as `10.0.1.0/28` or `192.168.1.7`, without clients. May be repeated.
     /// `X-Forwarded-For`, `-Proto` and `-Host` are trusted from these addresses only
     #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) trusted_proxies: Vec<Network>,
 
-    /// Whether pulls from every registry work without a token [default: true if --listen is a loopback address and no proxy is configured]
+    /// Whether pulls from every registry work without a token [default: false; for `serve`, true on this machine if --listen is a
+    /// loopback address and neither --trusted-proxy nor --public-url is set]
     #[arg(long, value_name = "BOOL")]
     pub(crate) anonymous_pull: Option<bool>,
 
