@@ -9,6 +9,7 @@ use std::time::Duration;
 use reqwest::tls::TlsInfo;
 use reqwest::{Client, Method, Response, StatusCode, redirect};
 use roadstead_gateway::secret_parts::has_secret;
+use roadstead_https::{HttpVersion, client_builder};
 use roadstead_proto::domain::image_reference::without_command;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::time::Timestamp;
@@ -131,10 +132,8 @@ impl ApiError {
 
 impl Api {
     pub(super) fn new(connection: Connection) -> Result<Self, ApiError> {
-        // An error means that a provider is already installed. It is the same one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         // A redirect could send the token to another host.
-        let mut builder = Client::builder()
+        let mut builder = client_builder(&connection.authorities, None, HttpVersion::Auto)
             .redirect(redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .tls_info(true)
@@ -143,10 +142,7 @@ impl Api {
             // A proxy would look for a loopback address on its own machine.
             builder = builder.no_proxy();
         }
-        let has_private_authority = !connection.authorities.is_empty();
-        for authority in connection.authorities {
-            builder = builder.add_root_certificate(authority);
-        }
+        let has_private_authority = connection.authorities.is_some();
         let client = builder.build().map_err(ApiError::Client)?;
         let Connection { url, token, origin, .. } = connection;
         Ok(Self { client, url, token, origin, has_private_authority })
@@ -395,6 +391,8 @@ impl Api {
         }
         let advice = if reason.contains("UnknownIssuer") {
             "set --ca or ROADSTEAD_CA to the certificate authority of the server".to_owned()
+        } else if let Some(advice) = roadstead_https::advice(&reason) {
+            advice.to_owned()
         } else if refused(error) {
             format!(
                 "check that `roadstead serve` is running there, or set another address with --url or {URL_VARIABLE}"

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use roadstead_https::Certificates;
 use roadstead_proto::domain::secret::Secret;
 use url::{Host, Url};
 
@@ -51,7 +52,7 @@ pub(crate) struct Connection {
     /// Named in the error message when the server rejects the token.
     pub(super) origin: TokenSource,
     /// Trusted besides those of the system.
-    pub(super) authorities: Vec<reqwest::Certificate>,
+    pub(super) authorities: Option<Certificates>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,7 +147,7 @@ impl Connection {
                 TokenSource::Variable | TokenSource::None => TOKEN_VARIABLE.to_owned(),
             }));
         }
-        let authorities = ca.map(read_authorities).transpose()?.unwrap_or_default();
+        let authorities = ca.map(read_authorities).transpose()?;
         Ok(Self { url, token, origin, authorities })
     }
 }
@@ -168,11 +169,10 @@ fn read_existing(path: &Path) -> Result<Secret, ServerAccessError> {
     read(path)?.ok_or_else(missing)
 }
 
-fn read_authorities(path: &Path) -> Result<Vec<reqwest::Certificate>, ServerAccessError> {
+fn read_authorities(path: &Path) -> Result<Certificates, ServerAccessError> {
     let failed = |reason: String| ServerAccessError::Authorities { path: path.to_owned(), reason };
     let pem = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-    let authorities = reqwest::Certificate::from_pem_bundle(&pem).map_err(|error| failed(error.to_string()))?;
-    if authorities.is_empty() { Err(failed("it has no certificate".to_owned())) } else { Ok(authorities) }
+    Certificates::from_pem(&pem).map_err(|error| failed(error.to_string()))
 }
 
 /// Reads a token file. The default one counts as missing if this user may not read it, because it was not named

@@ -51,8 +51,9 @@ struct RawChallenge {
 
 /// The first challenge that the gateway can answer; Bearer is preferred to Basic.
 pub fn choose(headers: &HeaderMap) -> Option<Challenge> {
-    let all: Vec<RawChallenge> =
-        headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok()).flat_map(parse).collect();
+    // Realms and error descriptions are not always ASCII.
+    let values = headers.get_all(WWW_AUTHENTICATE).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let all: Vec<RawChallenge> = values.flat_map(|text| parse(&text)).collect();
     let bearer = all.iter().find_map(|challenge| {
         let parameter =
             |name: &str| challenge.parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());

@@ -13,8 +13,8 @@ const LISTING_QUERY_MAX: usize = 2048;
 /// If there is a next page whose address cannot be used. Treating the list as complete would hide the rest.
 pub(super) fn next(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
     for value in headers.get_all(LINK) {
-        let text = value.to_str().map_err(|_| "it is not text")?;
-        if let Some(target) = target_of_next(text) {
+        let text = String::from_utf8_lossy(value.as_bytes());
+        if let Some(target) = target_of_next(&text).or_else(|| only_target(&text)) {
             let query = target.split_once('?').map_or("", |(_, query)| query.split('#').next().unwrap_or_default());
             return match query.len() {
                 0 => Err("it leads to the same page"),
@@ -48,6 +48,15 @@ fn target_of_next(text: &str) -> Option<&str> {
     }
 }
 
+/// The target of a header with one link that lacks its brackets or its relation. Container clients follow it.
+fn only_target(text: &str) -> Option<&str> {
+    let (target, parameters) = text.split_once(';').unwrap_or((text, ""));
+    let target = target.trim().trim_matches(['<', '>']);
+    let is_next =
+        parameters.is_empty() || relation_of(parameters).is_some_and(|name| name.eq_ignore_ascii_case("next"));
+    (is_next && target.contains('?') && !target.contains(['<', '>'])).then_some(target)
+}
+
 /// Splits text at the first `;` or `,` outside quotes, and returns that separator in the middle. A comma ends the link.
 fn parameter(text: &str) -> (&str, Option<char>, &str) {
     let (mut quoted, mut escaped) = (false, false);
@@ -66,7 +75,7 @@ fn parameter(text: &str) -> (&str, Option<char>, &str) {
 /// The value of the parameter if it is a `rel`.
 fn relation_of(parameter: &str) -> Option<&str> {
     let (name, value) = parameter.split_once('=')?;
-    name.trim().eq_ignore_ascii_case("rel").then(|| value.trim().trim_matches('"'))
+    name.trim().eq_ignore_ascii_case("rel").then(|| value.trim().trim_matches(['"', '\'']))
 }
 
 #[cfg(test)]
@@ -90,10 +99,14 @@ mod tests {
             (r#"</v2/a/tags/list?next_page=gAAA-_%3D%3D&n=50>; rel="next""#, "next_page=gAAA-_%3D%3D&n=50"),
             (r#"</first?x=1>; rel="prev"; title="a, b", </second?y=2>; REL="last Next""#, "y=2"),
             (r#"</a?q#fragment>; rel="next""#, "q"),
+            (r#"</a?q>; rel="next"; title="Nächste""#, "q"),
+            (r#"/a?q; rel="next""#, "q"),
+            ("</a?q>", "q"),
+            ("</a?q>; rel='next'", "q"),
         ] {
             assert_eq!(of(text), Ok(Some(query.to_owned())), "{text}");
         }
-        for text in [r#"</a?x>; rel="prev""#, "", "rel=next", "<", "</a?x>"] {
+        for text in [r#"</a?x>; rel="prev""#, "", "rel=next", "<", "/a?x; rel=prev"] {
             assert_eq!(of(text), Ok(None), "{text}");
         }
         // Quoted text contains no parameters, and of two relations the first one counts.
@@ -141,7 +154,8 @@ mod tests {
         #[test]
         fn the_first_next_link_is_followed(links in proptest::collection::vec(test_link(), 0..4)) {
             let text = links.iter().map(header_text).collect::<Vec<_>>().join(", ");
-            let expected = links.iter().find(is_next).map(|(query, _)| query.clone());
+            let only = links.first().filter(|(_, parameters)| links.len() == 1 && parameters.is_empty());
+            let expected = links.iter().find(is_next).or(only).map(|(query, _)| query.clone());
             prop_assert_eq!(of(&text), Ok(expected), "{}", text);
         }
 

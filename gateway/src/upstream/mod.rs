@@ -5,9 +5,10 @@
 //! | [`http_exchange`] | the interface to the HTTP library: one request, one response, transport errors |
 //! | `dated_exchange` | passes the `Date` of each response to the clock of the gateway |
 //! | [`named_exchange`] | names this cluster in every request, so that it recognises loops |
-//! | [`transport`] | connection pools, HTTP/2 windows and pings; how long idle connections are kept; advice for TLS errors |
+//! | [`transport`] | connection pools, HTTP/2 windows and pings; how long idle connections are kept |
+//! | `transport_error` | the text of a connection error, with advice for TLS errors |
 //! | `replaceable_exchange` | replaces the transport when certificate files change |
-//! | [`connection`] | settings by host: trusted CAs, client certificate, HTTP version; the longest silence; errors in PEM files |
+//! | [`connection`] | settings by host: trusted CAs, client certificate, HTTP version; the longest silence |
 //! | [`network`] | which addresses upstreams may not have (private, loopback, …); the limit on DNS lookups |
 //! | [`proxy`] | `HTTPS_PROXY`, `NO_PROXY` and others: which variable wins, and which values are invalid |
 //! | [`challenge`] | parses the `WWW-Authenticate` of a registry, and prefers Bearer to Basic (pure) |
@@ -65,6 +66,7 @@ mod request;
 mod sign_in;
 pub mod token;
 pub mod transport;
+mod transport_error;
 
 pub use client::UpstreamClient;
 pub use http_exchange::HttpExchange;

@@ -5,6 +5,7 @@
 
 use http::header::LOCATION;
 use http::{HeaderMap, StatusCode};
+use percent_encoding::{AsciiSet, percent_encode};
 use serde_json::Value;
 use url::{Position, Url};
 
@@ -19,8 +20,8 @@ pub(super) fn is_redirect(status: StatusCode) -> bool {
 
 /// The target of a redirect, checked by the rules for all upstream requests.
 pub(super) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, UpstreamFault> {
-    let location = headers.get(LOCATION).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
-    let location = location.ok_or_else(|| UpstreamFault::Redirect("it has no Location header".to_owned()))?;
+    let location = headers.get(LOCATION).map(|value| ascii(value.as_bytes()));
+    let location = &location.ok_or_else(|| UpstreamFault::Redirect("it has no Location header".to_owned()))?;
     let not_a_url = || UpstreamFault::Redirect("its target is not a URL".to_owned());
     let mut target = from.join(location).map_err(|_| not_a_url())?;
     // The transport would send them as credentials, which the redirecting server would have chosen.
@@ -32,6 +33,11 @@ pub(super) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, Up
         (_, "http" | "https") => Ok(verbatim(target, location)),
         _ => Err(UpstreamFault::Redirect("its target is not an http or https URL".to_owned())),
     }
+}
+
+/// A location need not be UTF-8. Its other bytes are percent-encoded, as they are in the request.
+fn ascii(location: &[u8]) -> String {
+    percent_encode(location, &AsciiSet::EMPTY).to_string()
 }
 
 /// The server whose redirect leads to `target`. A redirect of a proxied upstream to itself is like a first request,

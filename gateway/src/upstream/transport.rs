@@ -1,4 +1,4 @@
-//! The production transport: reqwest with connection pools, TLS by rustls, proxies from the environment.
+//! The production transport: reqwest with connection pools, TLS by `roadstead_https`, proxies from the environment.
 //!
 //! Each request uses the client for the origin of its URL, also after a redirect. Blobs use HTTP/1.1 unless an origin
 //! is configured otherwise. Each download then has a connection, and thereby a TCP window, of its own, whereas HTTP/2
@@ -6,13 +6,15 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::future::ready;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use futures::{StreamExt as _, TryStreamExt as _};
-use http::header::CONNECTION;
-use http::{HeaderValue, Uri};
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::{HeaderValue, Uri, Version};
 use hyper_util::client::proxy::matcher::Matcher;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::upstream::UpstreamUrl;
@@ -20,10 +22,9 @@ use url::Url;
 
 use super::connection::{Certificates, ConnectionSettings, HttpVersion, Transport};
 use super::http_exchange::{ExchangeError, HttpExchange, HttpRequest, HttpResponse};
-use super::network::{
-    GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, Unresolved, on_behalf_of,
-};
+use super::network::{GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, on_behalf_of};
 use super::proxy::Proxies;
+use super::transport_error::{chain, exchange_error};
 use crate::upstream::forbidden_address::ForbiddenAddress;
 
 /// How long an unused connection to an upstream is kept. Common load balancers close theirs after 60 s. The gateway
@@ -115,8 +116,6 @@ impl ReqwestExchange {
     pub fn resolving(transport: &Transport, names: Arc<dyn NameResolver>) -> Result<Self, TransportError> {
         let proxies = Proxies::from_environment(|name| std::env::var_os(name)).unwrap_or_default();
         let resolver = Arc::new(GuardedResolver::new(names, transport.network.clone(), proxies.hosts()));
-        // A second call fails and changes nothing; every crate in the process uses the same provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let default_settings = ConnectionSettings::default();
         let mut built = vec![(&default_settings, Clients::new(transport, &default_settings, &resolver)?)];
         let mut by_host: HashMap<String, Vec<(u16, Clients)>> = HashMap::new();
@@ -204,7 +203,8 @@ fn client(
     http: HttpVersion,
     resolver: &Arc<GuardedResolver>,
 ) -> Result<reqwest::Client, reqwest::Error> {
-    let mut builder = reqwest::Client::builder()
+    let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
+    roadstead_https::client_builder(authorities, settings.identity.as_ref(), http)
         .redirect(reqwest::redirect::Policy::none())
         .dns_resolver(Arc::new(SharedResolver(Arc::clone(resolver))))
         .connect_timeout(limits::UPSTREAM_CONNECT_TIMEOUT)
@@ -216,111 +216,18 @@ fn client(
         .http2_initial_connection_window_size(UPSTREAM_HTTP2_CONNECTION_WINDOW)
         .http2_keep_alive_interval(UPSTREAM_HTTP2_PING_EVERY)
         .http2_keep_alive_timeout(UPSTREAM_HTTP2_PING_TIMEOUT)
-        .user_agent(concat!("roadstead/", env!("CARGO_PKG_VERSION")));
-    builder = match http {
-        HttpVersion::Auto => builder,
-        HttpVersion::Http1 => builder.http1_only(),
-        HttpVersion::Http2 => builder.http2_prior_knowledge(),
-    };
-    let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
-    let trusted = authorities
-        .flat_map(|certificates| certificates.iter())
-        .map(|certificate| reqwest::Certificate::from_der(certificate))
-        .collect::<Result<Vec<_>, _>>()?;
-    if !trusted.is_empty() {
-        builder = builder.tls_certs_merge(trusted);
-    }
-    if let Some(identity) = &settings.identity {
-        builder = builder.identity(reqwest::Identity::from_pem(identity.to_pem().as_bytes())?);
-    }
-    builder.build()
+        .user_agent(concat!("roadstead/", env!("CARGO_PKG_VERSION")))
+        .build()
 }
 
-/// An error with its causes, which reqwest's own text leaves out.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    for cause in causes(error).skip(1) {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-    }
-    text
-}
-
-fn causes<'a>(
-    error: &'a (dyn std::error::Error + 'static),
-) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
-    std::iter::successors(Some(error), |error| error.source())
-}
-
-const SEE_AUTHORITIES: &str = "its certificate is not signed by a trusted authority: add the authority with `roadstead upstream \
-                               update NAME --upstream-ca FILE`, or for all upstreams with upstream_ca";
-const SEE_IDENTITY: &str = "it requires a client certificate, or refuses the one that was sent: see client_certificate in an \
-                            [[upstream_connection]]";
-const SEE_IDENTITY_PERHAPS: &str = "it closed the connection without an error, which may mean that it requires another client \
-                                    certificate: see client_certificate in an [[upstream_connection]]";
-const SEE_HTTP: &str = "it does not support the offered version of HTTP: see http in an [[upstream_connection]]";
-
-/// TLS alerts by which servers refuse a client certificate, or its absence.
-const REFUSALS: [&str; 7] = [
-    "CertificateRequired",
-    "UnknownCA",
-    "AccessDenied",
-    "BadCertificate",
-    "CertificateUnknown",
-    "CertificateExpired",
-    "DecryptError",
-];
-
-/// Error texts, in lower case, for a connection that the server closed during a request.
-const CLOSED_CONNECTION_TEXTS: [&str; 4] =
-    ["broken pipe", "connection reset", "connection aborted", "unexpected end of file"];
-
-/// Advice for a TLS session that could not be established, if the cause is known.
-///
-/// The text decides, because the HTTP/2 client passes on nothing else of a connection error.
-fn remedy(error: &reqwest::Error, text: &str, over_tls: bool) -> Option<&'static str> {
-    if text.contains("invalid peer certificate: UnknownIssuer") {
-        return Some(SEE_AUTHORITIES);
-    }
-    if let Some((_, alert)) = text.split_once("received fatal alert: ") {
-        if alert.starts_with("NoApplicationProtocol") {
-            return Some(SEE_HTTP);
-        }
-        return REFUSALS.iter().any(|refusal| alert.starts_with(refusal)).then_some(SEE_IDENTITY);
-    }
-    // With TLS 1.3, a server refuses the client after it has begun to send, and the alert is often lost.
-    let is_closed = |cause: &hyper::Error| cause.is_canceled() || cause.is_closed();
-    let is_closed = causes(error).filter_map(|cause| cause.downcast_ref()).any(is_closed);
-    let text = text.to_ascii_lowercase();
-    let is_closed = is_closed || CLOSED_CONNECTION_TEXTS.iter().any(|words| text.contains(words));
-    (over_tls && is_closed).then_some(SEE_IDENTITY_PERHAPS)
-}
-
-fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Option<String>) -> ExchangeError {
-    if error.is_timeout() && !error.is_connect() {
-        return ExchangeError::Timeout(timeout);
-    }
-    let connecting = error.is_connect();
-    let over_tls = error.is_request() && error.url().is_some_and(|url| url.scheme() == "https");
-    if let Some(forbidden) = causes(&error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>()) {
-        return ExchangeError::Forbidden(forbidden.clone());
-    }
-    if let (None, Some(unresolved)) = (&proxy, causes(&error).find_map(|cause| cause.downcast_ref::<Unresolved>())) {
-        return ExchangeError::Connection(unresolved.to_string());
-    }
-    // The URL of a redirect target contains a signature.
-    let error = error.without_url();
-    let mut text = chain(&error);
-    if let Some(remedy) = remedy(&error, &text, over_tls) {
-        text = format!("{text} ({remedy})");
-    }
-    if let (true, Some(proxy)) = (connecting, proxy) {
-        text = format!("through the proxy {proxy} that the environment names: {text}");
-    }
-    ExchangeError::Connection(text)
+/// A body without a length ends with the connection. Some servers close it without the alert of TLS, and Go accepts that. A
+/// truncated body is noticed by its digest or its JSON, as it is without TLS.
+fn body(response: reqwest::Response) -> impl Stream<Item = reqwest::Result<Bytes>> {
+    let has_end = response.version() > Version::HTTP_11
+        || [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
+    response.bytes_stream().take_while(move |chunk| {
+        ready(has_end || !chunk.as_ref().is_err_and(|error| chain(error).contains("without sending TLS close_notify")))
+    })
 }
 
 #[async_trait]
@@ -375,7 +282,7 @@ impl ReqwestExchange {
         let (status, headers) = (response.status(), response.headers().clone());
         let remote = response.remote_addr().filter(|_| !is_proxied(&url)).map(|address| address.ip());
         let idle = self.transport.idle_timeout;
-        let body = response.bytes_stream().map_err(move |error| exchange_error(error, idle, None)).boxed();
+        let body = body(response).map_err(move |error| exchange_error(error, idle, None)).boxed();
         Ok(HttpResponse { status, headers, remote, body })
     }
 }

@@ -6,10 +6,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use object_store::{Certificate, ClientOptions};
+use roadstead_https::Certificates;
+
+use super::http::builder;
 
 /// A PEM file with certificates to trust in addition to those of the system. Clones share its content.
 #[derive(Debug, Clone)]
@@ -44,18 +47,16 @@ impl CaFile {
         if pem == self.pem() {
             return Ok(false);
         }
-        if Certificate::from_pem_bundle(&pem).map_err(io::Error::other)?.is_empty() {
-            return Err(io::Error::other(format!("{} has no PEM certificate", self.path.display())));
-        }
-        trusting(&pem, ClientOptions::new()).map_err(io::Error::other)?;
+        Certificates::from_pem(&pem).map_err(|error| io::Error::other(format!("{}: {error}", self.path.display())))?;
         *self.pem.lock().unwrap_or_else(PoisonError::into_inner) = pem;
         Ok(true)
     }
 }
 
-fn trusting(pem: &[u8], options: ClientOptions) -> object_store::Result<HttpClient> {
-    let options = Certificate::from_pem_bundle(pem)?.into_iter().fold(options, ClientOptions::with_root_certificate);
-    ReqwestConnector::default().connect(&options)
+fn trusting(pem: Option<&[u8]>, options: &ClientOptions) -> object_store::Result<HttpClient> {
+    let failed = |source| object_store::Error::Generic { store: "HTTP", source };
+    let builder = builder(pem, options).map_err(|error| failed(error.into()))?;
+    Ok(HttpClient::new(builder.build().map_err(|error| failed(error.into()))?))
 }
 
 /// Creates the HTTP clients of a bucket.
@@ -64,9 +65,9 @@ pub(super) struct Connector(pub(super) Option<CaFile>);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let Some(file) = self.0.clone() else { return ReqwestConnector::default().connect(options) };
+        let Some(file) = self.0.clone() else { return trusting(None, options) };
         let pem = file.pem();
-        let client = trusting(&pem, options.clone())?;
+        let client = trusting(Some(&pem), options)?;
         Ok(HttpClient::new(ReloadingClient { file, options: options.clone(), current: Mutex::new((pem, client)) }))
     }
 }
@@ -84,7 +85,7 @@ impl ReloadingClient {
         let (pem, mut current) = (self.file.pem(), self.current.lock().unwrap_or_else(PoisonError::into_inner));
         // Compared by address, because a file may have hundreds of certificates. `current` keeps its address from being reused.
         if current.0.as_ptr() != pem.as_ptr() {
-            *current = (pem.clone(), trusting(&pem, self.options.clone())?);
+            *current = (pem.clone(), trusting(Some(&pem), &self.options)?);
         }
         Ok(current.1.clone())
     }

@@ -16,7 +16,7 @@ use object_store::signer::Signer;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use super::breaker::Breaker;
-use super::ca_file::Connector;
+use super::ca_file::{CaFile, Connector};
 use super::transport::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
 use crate::config::{Azure, Checksum, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::object::Bucket;
@@ -37,6 +37,9 @@ pub enum ClientError {
     /// The service's settings are invalid or contradictory.
     #[error("invalid settings, certificates or credentials for the object store")]
     Settings(#[source] object_store::Error),
+    /// The file with certificate authorities is invalid.
+    #[error("cannot use the certificate authorities of the object store")]
+    Authorities(#[from] roadstead_https::PemError),
     /// The HTTP client for testing signed URLs could not be created.
     #[error("failed to create the HTTP client for the object store")]
     Transport(#[source] reqwest::Error),
@@ -79,8 +82,6 @@ impl Connection<'_> {
 
 /// Creates the client of a bucket. Sends no request.
 pub(crate) fn connect(cloud: &Cloud) -> Result<Client, ClientError> {
-    // Without a crypto provider the first client panics. An error means that one is already installed, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     connect_through(cloud, Arc::new(Connector(cloud.certificates.clone())))
 }
 
@@ -117,15 +118,12 @@ fn assemble<S: ObjectStore + MultipartStore + Signer>(
 
 /// An HTTP client with the same trusted certificates as the bucket's client.
 pub(crate) fn plain_http(cloud: &Cloud) -> Result<reqwest::Client, ClientError> {
-    let mut builder = reqwest::Client::builder()
+    let pem = cloud.certificates.as_ref().map(CaFile::pem);
+    super::http::builder(pem.as_deref(), &options(cloud).with_allow_http(true))?
         .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(STORE_CONNECT_TIMEOUT)
-        .timeout(BACKGROUND_TIMEOUT);
-    if let Some(file) = &cloud.certificates {
-        let certificates = reqwest::Certificate::from_pem_bundle(&file.pem()).map_err(ClientError::Transport)?;
-        builder = builder.tls_certs_merge(certificates);
-    }
-    builder.build().map_err(ClientError::Transport)
+        .timeout(BACKGROUND_TIMEOUT)
+        .build()
+        .map_err(ClientError::Transport)
 }
 
 fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<aws::AmazonS3, ClientError> {
@@ -302,7 +300,7 @@ mod tests {
     fn invalid_certificates_and_missing_keys_are_reported_without_a_request() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
-        let pem = Some(crate::cloud::ca_file::CaFile::read(file.path().to_owned()).unwrap());
+        let pem = Some(CaFile::read(file.path().to_owned()).unwrap());
         assert!(connect(&Cloud { certificates: pem, ..cloud(s3(None)) }).is_err());
         let missing = Some(PathBuf::from("/nowhere/at/all"));
         let gcs = Service::Gcs(Gcs { bucket: "images".to_owned(), credentials_file: missing });

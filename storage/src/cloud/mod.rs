@@ -3,6 +3,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `client` | connects to S3, GCS or Azure: source of the credentials, endpoint, number of retries |
+//! | `http` | the HTTP client: its TLS, and which address of the store it connects to |
 //! | `transport` | the time limit of each request |
 //! | `breaker` | when requests fail without being sent, and when the bucket is used again |
 //! | [`ca_file`] | the certificate authorities of a store: a changed file is used without a restart |
@@ -14,4 +15,5 @@ mod breaker;
 pub mod ca_file;
 pub mod capabilities;
 pub(crate) mod client;
+mod http;
 mod transport;

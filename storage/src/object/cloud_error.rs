@@ -82,6 +82,8 @@ fn advice_for_code(code: &str) -> Option<&'static str> {
 fn advice_for_text(text: &str) -> Option<&'static str> {
     if text.contains("incorrectly configured region") {
         advice_for_code("PermanentRedirect")
+    } else if text.contains("invalid peer certificate: UnknownIssuer") {
+        Some("the certificate of the store is not signed by a trusted authority: set ca in the settings of the bucket")
     } else if text.contains("error trying to connect")
         || text.contains("dns error")
         || text.contains("Connection refused")
@@ -90,7 +92,7 @@ fn advice_for_text(text: &str) -> Option<&'static str> {
     } else if text.contains("169.254.169.254") {
         Some("no credentials were found: set them in the configuration, or run on an instance that provides them")
     } else {
-        None
+        roadstead_https::advice(text)
     }
 }
 
