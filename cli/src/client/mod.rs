@@ -91,6 +91,7 @@ Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment
 
 /// The commands, as typed.
 #[derive(Debug, clap::Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub(crate) enum Command {
     /// List and create groups, which keep teams apart
     #[command(long_about = group::LONG_ABOUT, after_help = AFTER_HELP)]

@@ -32,10 +32,6 @@ pub struct Proposal {
 
 /// Every change of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "the largest variant is the most frequent one, so a box would only add an allocation"
-)]
 pub enum Command {
     /// Applies `command` only if the configuration then stays within `quota`, and opens no upstream that it must not open.
     Within {
