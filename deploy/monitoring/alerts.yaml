@@ -36,11 +36,11 @@ groups:
         annotations:
           summary: "Gateway {{ $labels.instance }} does not reach the metadata"
       - alert: RoadsteadBypassed
-        expr: sum by (registry) (rate(roadstead_mirror_requests_refused_total{namespace="docker.io"}[15m])) > 0
+        expr: sum by (group, registry) (rate(roadstead_mirror_requests_refused_total{namespace="docker.io"}[15m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Clients of registry {{ $labels.registry }} pull from Docker Hub past the cache"
+          summary: "Clients of registry {{ $labels.group }}/{{ $labels.registry }} pull from Docker Hub past the cache"
           description: No upstream stands for docker.io. Mark its mirror with `roadstead upstream update NAME --stands-for docker.io`.
       - alert: RoadsteadPullsFail
         expr: sum(rate(roadstead_pulls_total{status=~"5.."}[5m])) / sum(rate(roadstead_pulls_total[5m])) > 0.05
@@ -50,23 +50,23 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the pulls fail"
       - alert: RoadsteadUpstreamFails
         # 2 is open, and 1 is open except for a probe.
-        expr: max by (upstream) (roadstead_upstream_breaker) > 0
+        expr: max by (group, upstream) (roadstead_upstream_breaker) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Upstream {{ $labels.upstream }} fails"
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} fails"
           description: Cached images are served. Images that are not cached cannot be pulled.
       - alert: RoadsteadCredentialsRefused
-        expr: max by (upstream) (roadstead_upstream_credentials_refused) == 1
+        expr: max by (group, upstream) (roadstead_upstream_credentials_refused) == 1
         labels: { severity: warning }
         annotations:
-          summary: "Upstream {{ $labels.upstream }} refuses its stored credentials"
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} refuses its stored credentials"
       - alert: RoadsteadRateLimit
         expr: roadstead_upstream_rate_remaining < 0.1 * roadstead_upstream_rate_limit
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Upstream {{ $labels.upstream }} accepts {{ $value }} more requests"
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} accepts {{ $value }} more requests"
       - alert: RoadsteadClockWrong
         expr: roadstead_wrong_clocks > 0
         for: 5m

@@ -95,7 +95,10 @@ impl Cleaner {
             if self.clock_check.confirmed().await.is_some_and(|confirmed| policy.may_begin(confirmed)) {
                 self.clean(policy.group, Some(policy), None).await;
             } else {
-                info!(group = %policy.group, "a cleanup waits until an upstream or the bucket confirms that it is due");
+                info!(
+                    group = self.path(policy.group),
+                    "a cleanup waits until an upstream or the bucket confirms that it is due"
+                );
             }
         }
         let entries = self.entries(&configuration).await?;
@@ -107,6 +110,10 @@ impl Cleaner {
             }
         }
         Ok(())
+    }
+
+    fn path(&self, group: GroupId) -> String {
+        self.clock_check.snapshots.current().group_path(group)
     }
 
     /// The number of cache entries per group.
@@ -127,7 +134,12 @@ impl Cleaner {
     /// Removes the entries that were unused for longest, until a tenth of the quota is free.
     async fn reduce(&self, group: GroupId, entries: u64, configuration: &Configuration) -> Result<(), MetaError> {
         let quota = self.entries_per_group;
-        warn!(%group, entries, quota, "a group exceeds its quota of cache entries: the entries that were unused for longest are dropped");
+        warn!(
+            group = self.path(group),
+            entries,
+            quota,
+            "a group exceeds its quota of cache entries: the entries that were unused for longest are dropped"
+        );
         let mut keep = KEEP_OVER_QUOTA;
         // The last use of an entry is recorded with this precision only.
         while keep >= limits::LAST_USED_INTERVAL {
@@ -140,7 +152,11 @@ impl Cleaner {
             }
             keep /= 2;
         }
-        warn!(%group, quota, "a group exceeds its quota, but all of its cache entries are in use: raise entries_per_group, or wait");
+        warn!(
+            group = self.path(group),
+            quota,
+            "a group exceeds its quota, but all of its cache entries are in use: raise entries_per_group, or wait"
+        );
         Ok(())
     }
 
@@ -163,19 +179,23 @@ impl Cleaner {
         let mut progress = match started.and_then(|outcome| progress_of(&outcome)) {
             Ok(progress) => progress,
             Err(error) => {
-                debug!(%group, %error, "the cleanup was not started: another gateway was first, or the policy has changed");
+                debug!(group = self.path(group), %error, "the cleanup was not started: another gateway was first, or the policy has changed");
                 return false;
             }
         };
-        info!(%group, "a cleanup has started");
+        info!(group = self.path(group), "a cleanup has started");
         let failure = match self.run_steps(group, &mut progress).await {
             Err(error @ MetaError::Refused(_)) => return self.abort(group, &error),
             ended => ended.err(),
         };
         let CleanupProgress { run, deleted_entries, deleted_bytes, .. } = progress;
         match &failure {
-            None => info!(%group, entries = deleted_entries, bytes = deleted_bytes, "a cleanup has ended"),
-            Some(error) => warn!(%group, entries = deleted_entries, bytes = deleted_bytes, %error, "a cleanup failed"),
+            None => {
+                info!(group = self.path(group), entries = deleted_entries, bytes = deleted_bytes, "a cleanup has ended")
+            }
+            Some(error) => {
+                warn!(group = self.path(group), entries = deleted_entries, bytes = deleted_bytes, %error, "a cleanup failed")
+            }
         }
         // Maintainers of the group read it.
         let failure = failure.as_ref().map(MetaError::without_addresses);
@@ -195,7 +215,7 @@ impl Cleaner {
     /// Ends the run here: the policy was deleted or disabled, or another gateway took over after this one was silent
     /// for too long.
     fn abort(&self, group: GroupId, error: &MetaError) -> bool {
-        info!(%group, %error, "this gateway stopped a cleanup: the policy has changed, or another gateway has taken over");
+        info!(group = self.path(group), %error, "this gateway stopped a cleanup: the policy has changed, or another gateway has taken over");
         self.metrics.cleaned("given_up", 0, 0);
         false
     }

@@ -19,7 +19,7 @@ pub async fn run(
     stop: CancellationToken,
 ) {
     while let Some(Some(refused)) = stop.run_until_cancelled(refusals.recv()).await {
-        let RefusedCredentials { upstream, group, name, status } = refused;
+        let RefusedCredentials { upstream, group, name, status, .. } = refused;
         let record = ChangeRecord {
             at: clock.now(),
             request: HeaderValue::from_static("-"),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus::{IntGaugeVec, Opts, Registry};
-use roadstead_proto::domain::registry::{GroupId, UpstreamId};
+use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::time::Timestamp;
 use tracing::warn;
 
@@ -18,12 +18,14 @@ pub enum Expiring {
     File(String),
     /// The certificate authorities in the settings of an upstream.
     UpstreamCa {
-        upstream: UpstreamId,
+        /// Its name with its group.
+        upstream: String,
         group: GroupId,
     },
     Token {
         name: String,
         group: GroupId,
+        group_path: String,
     },
 }
 
@@ -47,11 +49,11 @@ impl Expiring {
             Self::UpstreamCa { upstream, .. } => warn!(
                 certificate = self.name(),
                 days_left,
-                "the certificate {state}: replace it with `roadstead upstream update {upstream} --upstream-ca FILE`"
+                "the certificate {state}: replace it with `roadstead upstream update '{upstream}' --upstream-ca FILE`"
             ),
-            Self::Token { name, group } => warn!(
+            Self::Token { name, group_path, .. } => warn!(
                 token = name,
-                %group,
+                group = group_path,
                 days_left,
                 "the token {state}: give its clients a new one from `roadstead token create`, then revoke it"
             ),
@@ -100,7 +102,7 @@ impl Expiries {
 
     fn series(&self, expiring: &Expiring) -> (&IntGaugeVec, Vec<String>) {
         match expiring {
-            Expiring::Token { name, group } => (&self.tokens, vec![group.to_string(), name.clone()]),
+            Expiring::Token { name, group_path, .. } => (&self.tokens, vec![group_path.clone(), name.clone()]),
             certificate => (&self.certificates, vec![certificate.name()]),
         }
     }

@@ -23,17 +23,25 @@ const WATCHED_MAX: usize = 500;
 pub(crate) fn tokens(snapshot: &Snapshot) -> Vec<(Expiring, Timestamp)> {
     let watched = snapshot.tokens.all().filter_map(|token| {
         let expires_at = token.expires_at.filter(|at| at.since(token.created_at) >= WATCHED_LIFETIME_MIN)?;
-        Some((Expiring::Token { name: token.name.clone(), group: token.group }, expires_at))
+        Some((
+            Expiring::Token {
+                name: token.name.clone(),
+                group: token.group,
+                group_path: snapshot.group_path(token.group),
+            },
+            expires_at,
+        ))
     });
     watched.collect()
 }
 
 /// The authorities of the upstreams that registries use, if `includes` accepts them, with their expiry.
 pub(crate) fn authorities(snapshot: &Snapshot, includes: impl Fn(&Expiring) -> bool) -> Vec<(Expiring, Timestamp)> {
-    let views = snapshot.registries.values().flat_map(|registry| &registry.upstreams);
-    let upstreams: BTreeMap<_, _> = views.map(|view| (view.upstream.id, &view.upstream)).collect();
-    let watched = upstreams.into_values().filter_map(|upstream| {
-        let expiring = Some(Expiring::UpstreamCa { upstream: upstream.id, group: upstream.group }).filter(&includes)?;
+    let upstreams: BTreeMap<_, _> = snapshot.upstreams().map(|view| (view.upstream.id, view)).collect();
+    let watched = upstreams.into_values().filter_map(|view| {
+        let upstream = &view.upstream;
+        let expiring = Some(Expiring::UpstreamCa { upstream: view.label.with_group(), group: upstream.group })
+            .filter(&includes)?;
         Some((expiring, Certificates::from_pem(upstream.settings.ca.as_ref()?.as_bytes()).ok()?.expires_at()?))
     });
     watched.collect()

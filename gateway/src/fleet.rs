@@ -1,5 +1,5 @@
 //! Reports that gateways exchange with each keep-alive, through the raft leader: their load, the circuit breaker
-//! state of upstreams, the sign-ins that worked, and images that upstreams have deleted.
+//! state of upstreams, the sign-ins that worked, what fails, and images that upstreams have deleted.
 //!
 //! No pull waits for these reports. Without them, each gateway relies on its own observations.
 
@@ -16,6 +16,7 @@ use roadstead_proto::rpc::Identity;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::GatewayClock;
+use crate::cluster_failures::ClusterFailures;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
 use crate::upstream::UpstreamClient;
@@ -40,6 +41,7 @@ pub struct FleetReporter {
     pub objects: Arc<StoredObjects>,
     /// The certificates of this gateway for the cluster.
     pub identity: Option<Identity>,
+    pub failures: Arc<ClusterFailures>,
 }
 
 impl std::fmt::Debug for FleetReporter {
@@ -54,7 +56,7 @@ impl FleetReporter {
         let at = self.clock.monotonic();
         let load = self.metrics.load();
         let (released, read_objects) = self.objects.released();
-        let report = Report {
+        let mut report = Report {
             draining: self.draining.is_cancelled(),
             fills: load.fills(),
             requests: load.requests(),
@@ -64,7 +66,9 @@ impl FleetReporter {
             certificate_expires_at: self.identity.as_ref().map(Identity::renew_before),
             deleted_content: self.metadata.failures.deleted_content(),
             time: Some(self.clock.own_time()),
+            failed_pulls: Vec::new(),
         };
+        self.failures.add_to(&mut report);
         (report, at)
     }
 
@@ -72,6 +76,7 @@ impl FleetReporter {
     pub(crate) fn apply_response(&self, fleet: &Fleet, reported_at: Monotonic) {
         self.clock.follow_cluster(fleet.time, reported_at);
         self.client.apply_source_statuses(&fleet.circuits, reported_at);
+        self.failures.apply(fleet, reported_at);
         let reports = fleet.gateways.iter().filter_map(|member| member.report.as_ref());
         reports
             .flat_map(|report| &report.deleted_content)

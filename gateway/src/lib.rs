@@ -44,6 +44,7 @@
 //! | `log_limit` | how often a message is logged whose cause can occur with every request |
 //! | `clock` | which time a gateway uses, and how far other machines confirm it |
 //! | `clock_check` | reports wrong clocks; when recorded times that lie in the future are repaired |
+//! | `cluster_failures` | the upstreams and pulls that fail at any gateway, as commands show them |
 //! | `fleet` | what gateways report to each other: load, rate limits; who asks a paused upstream first |
 //! | `startup_tasks` | what one gateway does once for a new cluster: the first signing key, the index of cache entries |
 //! | [`meta`] | calls to the metadata nodes, and the configuration in memory |
@@ -88,7 +89,7 @@
 //!
 //! ```text
 //! app ─► pull │ token_endpoint │ manage │ health ─► server ─► listing │ space ─► warm_up ─► resolve ─► fetch ─► policy │ sweep ─► lease
-//!     ─► fleet │ cleanup │ credential_alerts │ expiry_watch │ refused_sign_ins ─► usage │ audit │ stored_objects ─► auth
+//!     ─► fleet │ cluster_failures │ cleanup │ credential_alerts │ expiry_watch │ refused_sign_ins ─► usage │ audit │ stored_objects ─► auth
 //!     ─► metadata_cache ─► upstream │ startup_tasks ─► meta │ remembered
 //!     ─► config, metrics, telemetry, seal, jose, manifest, namespace, address, content_headers, cache_status,
 //!        single_flight, concurrency, cache, hashing, buffers, unread_answers, body, client_address, loop_detection,
@@ -108,6 +109,7 @@ mod cleanup;
 mod client_address;
 mod clock;
 mod clock_check;
+mod cluster_failures;
 mod concurrency;
 pub mod config;
 mod content_headers;

@@ -1,41 +1,37 @@
-//! All metrics of the gateway, with their names, units and help texts.
+//! The metrics of the gateway, with their names, units and help texts.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `upstreams.rs` | the metrics with the name of an upstream, and when their series are removed |
+//! | `audit.rs` | the metrics of the audit log |
 //!
 //! OpenTelemetry instruments; the Prometheus exporter adds `_total` to counters.
 
-use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, PoisonError, RwLock};
+mod audit;
+mod upstreams;
+
 use std::time::Duration;
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, BoundHistogram, Counter, Gauge, Histogram, Meter, UpDownCounter};
+use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::object::StoreUsage;
-use roadstead_proto::domain::registry::{GroupId, RegionId, RegistryId, UpstreamId};
+use roadstead_proto::domain::registry::RegionId;
 
+use self::audit::AuditMetrics;
+use self::upstreams::UpstreamMetrics;
 use crate::cache_status::CacheStatus;
 use crate::load::{InFlightGuard, Load};
 
-/// Most upstreams of a group that have their own label, deleted ones included. Exported series stay until the process ends, and
-/// maintainers can create and delete upstreams without end.
-const LABELLED_UPSTREAMS_OF_A_GROUP_MAX: usize = 100;
-/// The label of all others.
-const OTHER_UPSTREAM: &str = "other";
-
-#[derive(Debug, Default)]
-struct LabelledUpstreams {
-    by_group: HashMap<GroupId, usize>,
-    upstreams: HashSet<UpstreamId>,
-}
-
 #[derive(Debug, Clone)]
 pub struct Metrics {
-    labelled: Arc<RwLock<LabelledUpstreams>>,
+    pub upstreams: UpstreamMetrics,
+    pub audit: AuditMetrics,
     pulls: Counter<u64>,
     pull_bytes: Counter<u64>,
     first_byte: Histogram<f64>,
     broken_bodies: Counter<u64>,
-    upstream_requests: Counter<u64>,
-    upstream_bytes: Counter<u64>,
     fills: Counter<u64>,
     fills_running: UpDownCounter<i64>,
     prefetches: Counter<u64>,
@@ -48,20 +44,7 @@ pub struct Metrics {
     refreshes: Counter<u64>,
     warm_ups: Counter<u64>,
     refused_mirror_requests: Counter<u64>,
-    rate_limit: Gauge<u64>,
-    rate_remaining: Gauge<u64>,
-    breaker: Gauge<u64>,
-    requests_not_sent: Counter<u64>,
-    credentials_refused: Gauge<u64>,
     unrecorded: UpDownCounter<i64>,
-    audit_records: Counter<u64>,
-    audit_merged: Counter<u64>,
-    audit_dropped: Counter<u64>,
-    audit_segments: Counter<u64>,
-    audit_waiting: Gauge<u64>,
-    audit_stored: Gauge<u64>,
-    audit_limit: Gauge<u64>,
-    audit_unverified: Counter<u64>,
     store_bytes: Gauge<u64>,
     store_objects: Gauge<u64>,
     store_limit: Gauge<u64>,
@@ -140,6 +123,10 @@ fn pull_labels(operation: &'static str, status: u16, cache: &'static str) -> [Ke
     [operation, KeyValue::new("status", i64::from(status)), cache]
 }
 
+fn of_registry(registry: &Label, other: KeyValue) -> [KeyValue; 3] {
+    [KeyValue::new("group", registry.group.clone()), KeyValue::new("registry", registry.name.clone()), other]
+}
+
 impl Metrics {
     pub fn new(meter: &Meter) -> Self {
         let counter = |name: &'static str, help: &'static str| meter.u64_counter(name).with_description(help).build();
@@ -158,7 +145,8 @@ impl Metrics {
             first_byte: first_byte.bind(&first_byte_labels(operation, HIT)),
         };
         Self {
-            labelled: Arc::default(),
+            upstreams: UpstreamMetrics::default(),
+            audit: AuditMetrics::new(meter),
             manifest_hits: hits("manifest"),
             blob_hits: hits("blob"),
             hit_bytes: pull_bytes.bind(&[KeyValue::new("cache", HIT)]),
@@ -166,8 +154,6 @@ impl Metrics {
             pull_bytes,
             first_byte,
             broken_bodies: counter("roadstead_pull_bodies_broken", "Response bodies that failed before their end"),
-            upstream_requests: counter("roadstead_upstream_requests", "Requests to upstreams, by kind and outcome"),
-            upstream_bytes: counter("roadstead_upstream_bytes", "Body bytes received from upstreams"),
             fills: counter("roadstead_fills", "Finished downloads of blobs, by outcome"),
             followed: counter(
                 "roadstead_fills_followed",
@@ -187,35 +173,6 @@ impl Metrics {
                     "Results that are not recorded in the metadata yet: running downloads and pending records",
                 )
                 .build(),
-            audit_records: counter("roadstead_audit_records", "Pulls and changes that were written to the audit log"),
-            audit_merged: counter(
-                "roadstead_audit_merged",
-                "Pulls and changes that were counted in the record of others, because a client repeated them or made too many",
-            ),
-            audit_dropped: counter(
-                "roadstead_audit_dropped",
-                "Pulls and changes that are missing in the audit log or in the daily usage, by reason",
-            ),
-            audit_segments: counter(
-                "roadstead_audit_segments",
-                "Uploads of audit log segments to the object store, by outcome",
-            ),
-            audit_waiting: gauge(
-                "roadstead_audit_waiting_bytes",
-                "Bytes of the audit log that wait on this machine for their upload",
-            ),
-            audit_stored: gauge(
-                "roadstead_audit_stored_bytes",
-                "Bytes of the audit log in the object store of the region",
-            ),
-            audit_limit: gauge(
-                "roadstead_audit_limit_bytes",
-                "What the audit log may take in the object store. Above it, its oldest day is deleted",
-            ),
-            audit_unverified: counter(
-                "roadstead_audit_unverified",
-                "Files of the audit log that were read and that may have been changed or forged",
-            ),
             store_bytes: gauge(
                 "roadstead_store_bytes",
                 "Bytes in the object store of the region: live, or retired and about to be deleted",
@@ -257,22 +214,6 @@ impl Metrics {
                 "roadstead_mirror_requests_refused",
                 "Requests whose `ns` no upstream stands for, by registry and namespace (docker.io or other)",
             ),
-            rate_limit: gauge(
-                "roadstead_upstream_rate_limit",
-                "Requests that an upstream allows per window, from its last response",
-            ),
-            rate_remaining: gauge(
-                "roadstead_upstream_rate_remaining",
-                "Remaining requests in the window, from the last response of the upstream",
-            ),
-            breaker: gauge(
-                "roadstead_upstream_breaker",
-                "State of the circuit breaker of an upstream: 0 closed, 1 half-open, 2 open",
-            ),
-            credentials_refused: gauge(
-                "roadstead_upstream_credentials_refused",
-                "Whether an upstream refuses its stored credentials: 1 until it accepts credentials again",
-            ),
             region_copies: counter(
                 "roadstead_region_copies",
                 "Requests for copies from other regions, by region and outcome",
@@ -291,10 +232,6 @@ impl Metrics {
                 "Clocks that differ from those of the other nodes and gateways, or from those of the upstreams and the bucket",
             ),
             load: Load::default(),
-            requests_not_sent: counter(
-                "roadstead_upstream_left_alone",
-                "Requests that were not sent because the circuit breaker was open, by reason",
-            ),
         }
     }
 
@@ -326,75 +263,9 @@ impl Metrics {
         self.broken_bodies.add(1, &[]);
     }
 
-    /// Gives an upstream its own label, unless its group has too many. To be called before the first request.
-    pub fn label_upstream(&self, group: GroupId, upstream: UpstreamId) {
-        let mut labelled = self.labelled.write().unwrap_or_else(PoisonError::into_inner);
-        let LabelledUpstreams { by_group, upstreams } = &mut *labelled;
-        let of_group = by_group.entry(group).or_default();
-        if *of_group < LABELLED_UPSTREAMS_OF_A_GROUP_MAX && upstreams.insert(upstream) {
-            *of_group += 1;
-        }
-    }
-
-    fn upstream(&self, upstream: UpstreamId) -> KeyValue {
-        let labelled = self.labelled.read().unwrap_or_else(PoisonError::into_inner);
-        if labelled.upstreams.contains(&upstream) {
-            KeyValue::new("upstream", upstream.to_string())
-        } else {
-            KeyValue::new("upstream", OTHER_UPSTREAM)
-        }
-    }
-
-    /// Counts a finished request to an upstream.
-    pub fn upstream_request(&self, upstream: UpstreamId, kind: &'static str, outcome: &'static str) {
-        self.upstream_requests
-            .add(1, &[self.upstream(upstream), KeyValue::new("kind", kind), KeyValue::new("outcome", outcome)]);
-    }
-
-    /// Counts body bytes received from an upstream.
-    pub fn received(&self, upstream: UpstreamId, bytes: u64) {
-        self.upstream_bytes.add(bytes, &[self.upstream(upstream)]);
-    }
-
     /// Counts a download or pending record until it is recorded in the metadata. A killed process would lose it.
     pub fn unrecorded(&self) -> GaugeGuard {
         GaugeGuard::by(&self.unrecorded)
-    }
-
-    /// Counts records written to the audit log.
-    pub fn audit_recorded(&self, records: u64) {
-        self.audit_records.add(records, &[]);
-    }
-
-    /// Counts pulls and changes without a record of their own.
-    pub fn audit_merged(&self, events: u64) {
-        self.audit_merged.add(events, &[]);
-    }
-
-    /// The space that the audit log takes in the object store, and its limit.
-    pub fn audit_space(&self, stored: u64, limit: u64) {
-        self.audit_stored.record(stored, &[]);
-        self.audit_limit.record(limit, &[]);
-    }
-
-    /// Counts a file of the audit log that may have been changed or forged.
-    pub fn audit_unverified(&self) {
-        self.audit_unverified.add(1, &[]);
-    }
-
-    /// Counts dropped audit records.
-    pub fn audit_dropped(&self, reason: &'static str, records: u64) {
-        self.audit_dropped.add(records, &[KeyValue::new("reason", reason)]);
-    }
-
-    /// Counts an attempt to upload a segment of the audit log.
-    pub fn audit_segment(&self, outcome: &'static str) {
-        self.audit_segments.add(1, &[KeyValue::new("outcome", outcome)]);
-    }
-
-    /// Sets the size of the audit log's spool, in bytes.
-    pub fn audit_waiting(&self, bytes: u64) {
-        self.audit_waiting.record(bytes, &[]);
     }
 
     /// The space in use in the object store, and the limit if there is one.
@@ -468,40 +339,14 @@ impl Metrics {
     }
 
     /// Counts an image of a scheduled warm-up.
-    pub fn warmed_up(&self, registry: RegistryId, outcome: &'static str) {
-        self.warm_ups.add(1, &[KeyValue::new("registry", registry.to_string()), KeyValue::new("outcome", outcome)]);
+    pub fn warmed_up(&self, registry: &Label, outcome: &'static str) {
+        self.warm_ups.add(1, &of_registry(registry, KeyValue::new("outcome", outcome)));
     }
 
     /// Counts a request whose `ns` no upstream serves. Clients choose the namespace, so only Docker Hub has a label of its own.
-    pub fn mirror_request_refused(&self, registry: RegistryId, namespace: &Namespace) {
+    pub fn mirror_request_refused(&self, registry: &Label, namespace: &Namespace) {
         let namespace = KeyValue::new("namespace", if namespace.is_docker_hub() { "docker.io" } else { "other" });
-        self.refused_mirror_requests.add(1, &[KeyValue::new("registry", registry.to_string()), namespace]);
-    }
-
-    /// Sets the rate budget that an upstream reported.
-    pub fn rate_budget(&self, upstream: UpstreamId, limit: Option<u64>, remaining: u64) {
-        let upstream = [self.upstream(upstream)];
-        if let Some(limit) = limit {
-            self.rate_limit.record(limit, &upstream);
-        }
-        self.rate_remaining.record(remaining, &upstream);
-    }
-
-    /// Sets the state of a circuit breaker.
-    pub fn breaker(&self, upstream: UpstreamId, circuit: &'static str, level: u64) {
-        let labels = [self.upstream(upstream), KeyValue::new("circuit", circuit)];
-        self.breaker.record(level, &labels);
-    }
-
-    /// Counts a request that was not sent because of an open circuit breaker.
-    pub fn request_not_sent(&self, upstream: UpstreamId, circuit: &'static str, reason: &'static str) {
-        let labels = [self.upstream(upstream), KeyValue::new("circuit", circuit), KeyValue::new("reason", reason)];
-        self.requests_not_sent.add(1, &labels);
-    }
-
-    /// Sets whether an upstream refuses its stored credentials.
-    pub fn credentials_refused(&self, upstream: UpstreamId, refused: bool) {
-        self.credentials_refused.record(refused.into(), &[self.upstream(upstream)]);
+        self.refused_mirror_requests.add(1, &of_registry(registry, namespace));
     }
 
     /// Counts a request for a copy from another region.
@@ -535,21 +380,5 @@ impl Metrics {
     /// Counts a tag that was served past its validity.
     pub fn served_stale(&self, reason: &'static str) {
         self.stale.add(1, &[KeyValue::new("reason", reason)]);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_group_that_creates_upstreams_without_end_leaves_labels_to_the_others() {
-        let metrics = Metrics::new(&opentelemetry::global::meter("test"));
-        for (group, upstream) in (1..5000).map(|id| (1, id)).chain([(2, 5000)]) {
-            metrics.label_upstream(GroupId(group), UpstreamId(upstream));
-        }
-        let labels: HashSet<_> = (1..=5000).map(|id| metrics.upstream(UpstreamId(id)).value.to_string()).collect();
-        assert_eq!(labels.len(), LABELLED_UPSTREAMS_OF_A_GROUP_MAX + 2);
-        assert!(labels.contains("5000") && labels.contains(OTHER_UPSTREAM));
     }
 }

@@ -56,6 +56,7 @@ impl SharedContent {
             let (warm_up, permit) =
                 (Arc::clone(&self.warm_up), permit.at(view).for_client(ClientKey::Background, None));
             let attempts = self.attempts.clone();
+            let upstream = Arc::clone(&view.label);
             tokio::spawn(loop_detection::carried(async move {
                 let fetched = match child.kind {
                     ContentKind::Manifest => {
@@ -64,7 +65,7 @@ impl SharedContent {
                     ContentKind::Blob => warm_up.blob(&permit, &child.digest, child.size, false, |_| ()).await,
                 };
                 if let Err(error) = fetched {
-                    debug!(%error, upstream = %entry.upstream, digest = %child.digest, "cannot fetch shared content");
+                    debug!(%error, %upstream, digest = %child.digest, "cannot fetch shared content");
                 } else {
                     attempts.remove(&entry);
                 }

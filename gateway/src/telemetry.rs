@@ -11,7 +11,8 @@ use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use opentelemetry::metrics::{Meter, MeterProvider as _};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
+use opentelemetry_sdk::metrics::SdkMeterProvider;
+use prometheus::core::Collector;
 use prometheus::{Encoder as _, TextEncoder};
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::secret::Secret;
@@ -97,9 +98,6 @@ fn log_filter(text: &str) -> Result<Targets, ParseError> {
     if parts.is_empty() { Ok(default_filter()) } else { parts.join(",").parse() }
 }
 
-/// Most combinations of labels of a metric about upstreams.
-const UPSTREAM_SERIES_MAX: usize = 20_000;
-
 /// The meter of all components, and its Prometheus exporter.
 #[derive(Debug, Clone)]
 pub struct Telemetry {
@@ -123,15 +121,7 @@ impl Telemetry {
             .scope_info_enabled(false)
             .build()
             .map_err(|error| TelemetryError(error.to_string()))?;
-        // The default of 2,000 is used up by the labels of some hundred upstreams.
-        let of_upstreams = |instrument: &Instrument| {
-            let is_of_upstreams = instrument.name().starts_with("roadstead_upstream");
-            is_of_upstreams
-                .then(|| Stream::builder().with_cardinality_limit(UPSTREAM_SERIES_MAX).build().ok())
-                .flatten()
-        };
         let provider = SdkMeterProvider::builder()
-            .with_view(of_upstreams)
             .with_reader(exporter)
             .with_resource(Resource::builder_empty().with_service_name("roadstead").build())
             .build();
@@ -147,6 +137,11 @@ impl Telemetry {
 
     pub fn meter(&self) -> Meter {
         self.provider.meter("roadstead")
+    }
+
+    /// Exports metrics that are no instruments of the meter.
+    pub(crate) fn register(&self, collector: impl Collector + 'static) -> Result<(), TelemetryError> {
+        self.registry.register(Box::new(collector)).map_err(|error| TelemetryError(error.to_string()))
     }
 
     /// The certificates and tokens whose expiry the metrics and the log report.

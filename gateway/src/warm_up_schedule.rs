@@ -71,12 +71,14 @@ impl WarmUpSchedule {
 
     async fn download(&self, registry: RegistryId, scheduled: &Scheduled) {
         let platforms: Vec<Platform> = scheduled.platforms.iter().filter_map(|text| text.parse().ok()).collect();
+        let label =
+            self.snapshots.current().registries.get(&registry).map(|view| Arc::clone(&view.label)).unwrap_or_default();
         // The gateway itself needs no token.
         let request =
             WarmUpRequest { principal: &Principal::Anonymous, anonymous_pull: true, registry, platforms: &platforms };
         let report_failure = |image: &str, error: WarmUpError| {
-            warn!(%registry, image, error = error.detail(), "an image could not be downloaded ahead: the next scheduled warm-up tries it again");
-            self.metrics.warmed_up(registry, "failed");
+            warn!(registry = %label, image, error = error.detail(), "an image could not be downloaded ahead: the next scheduled warm-up tries it again");
+            self.metrics.warmed_up(&label, "failed");
         };
         let mut stored = Vec::new();
         for name in &scheduled.images {
@@ -91,9 +93,9 @@ impl WarmUpSchedule {
                 report_failure(name, WarmUpError::Deleted);
             } else {
                 warm += 1;
-                self.metrics.warmed_up(registry, "stored");
+                self.metrics.warmed_up(&label, "stored");
             }
         }
-        info!(%registry, images = scheduled.images.len(), failed = scheduled.images.len() - warm, "a scheduled warm-up has ended");
+        info!(registry = %label, images = scheduled.images.len(), failed = scheduled.images.len() - warm, "a scheduled warm-up has ended");
     }
 }

@@ -53,8 +53,14 @@ async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() 
         upstream_connection = [{ host = 'a.example', ca = 'ca.pem', client_certificate = 'chain.pem', client_key = 'chain.key' }]
         storage.regions.far.s3 = { bucket = 'images', region = 'far', ca = 'ca.pem' }";
     let roadstead = Roadstead::start(world.serve(&["--config", &world.write("serve.toml", settings)]));
-    let names =
-        ["a.example ca", "a.example client_certificate", "server", "storage far ca", "upstream 1 ca", "upstream_ca"];
+    let names = [
+        "a.example ca",
+        "a.example client_certificate",
+        "server",
+        "storage far ca",
+        "upstream default/own ca",
+        "upstream_ca",
+    ];
     for name in names {
         roadstead.logged(&format!("certificate=\"{name}\""));
     }

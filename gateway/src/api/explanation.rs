@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::rule::Rule;
 use super::time::Time;
 use super::token::Role;
+use super::upstream::UpstreamFailure;
 
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -37,14 +38,31 @@ pub struct Explanation {
     pub asked_first: Option<u64>,
     /// Whether the manifest is in the object store of this region.
     pub stored: bool,
+    /// Whether it is only in the object store of another region.
+    #[serde(default)]
+    pub stored_elsewhere: bool,
+    /// What is stored of the image. For an index, of each of its images whose manifest is stored.
+    #[serde(default)]
+    pub stored_images: Vec<StoredImage>,
     /// The upstreams in the order they are asked.
     pub upstreams: Vec<ExplainedUpstream>,
     /// Whether a pull needs a token, by the settings of the registry and the gateway.
     pub needs_token: bool,
     /// The principals that may pull; null below the maintainer role.
     pub who_may_pull: Option<Vec<PermittedPuller>>,
-    /// The last failed pull in the audit log of the past 24 hours; null below the maintainer role.
+    /// The last failed request of the past 24 hours for the image or one of its blobs; null below the maintainer role.
     pub last_failure: Option<FailedPull>,
+}
+
+/// How much of an image is in the object store of this region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StoredImage {
+    /// Its platform in the index, such as `linux/amd64`; null without one.
+    pub platform: Option<String>,
+    /// The number of its blobs: the configuration and the layers.
+    pub blobs: usize,
+    /// How many of them are stored.
+    pub stored_blobs: usize,
 }
 
 /// A pull that failed.
@@ -99,6 +117,14 @@ pub struct ExplainedUpstream {
     pub reserved: bool,
     /// Whether it lacked the image when last asked.
     pub not_here: bool,
+    /// Whether it delivered the tag, and the image is no longer stored.
+    #[serde(default)]
+    pub evicted: bool,
+    /// Whether it belongs to another group, and the caller may not see what is cached of the image.
+    #[serde(default)]
+    pub hidden: bool,
+    /// Why its last request failed at a gateway of the cluster; null if no gateway reports a failure.
+    pub failure: Option<UpstreamFailure>,
 }
 
 names! {
@@ -138,4 +164,27 @@ pub struct ExplanationQuery {
     /// The image as for `docker pull`: `[host/]repository[:tag][@digest]`. Default tag: `latest`.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub image: String,
+}
+
+/// The pulls to look for.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct PulledQuery {
+    /// The virtual registry.
+    pub registry_id: u64,
+    /// The image: `repository[:tag][@digest]`. Pulls of any tag or blob of the repository count.
+    #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
+    pub image: String,
+    /// The `now_ms` of an earlier response; at most the last hour is searched. Without it, `pulled` is false.
+    pub since_ms: Option<u64>,
+}
+
+/// Whether a registry has served an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Pulled {
+    /// Whether the audit log has a successful request.
+    pub pulled: bool,
+    /// The time of the gateway, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// How much later the requests to other gateways appear; 0 if the region has no other one.
+    pub delay_seconds: u64,
 }

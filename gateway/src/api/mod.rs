@@ -64,7 +64,8 @@ pub use cleanup_policy::{CleanupPolicy, CleanupPolicyFields, CleanupRun, Cleanup
 pub use connection_test::ConnectionTest;
 pub use expiry::Expiry;
 pub use explanation::{
-    DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Freshness, PermittedPuller, Verdict,
+    DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Freshness, PermittedPuller, Pulled,
+    PulledQuery, StoredImage, Verdict,
 };
 pub use gitlab::{GitLab, GitLabFields, ProjectRule};
 pub use group::{Group, GroupName, GroupQuery};
@@ -83,7 +84,7 @@ pub use storage::{
 pub use time::Time;
 pub use token::{Caller, LoginToken, NewToken, Role, Token, TokenFields};
 pub use upstream::{
-    ConnectionFields, FullUpstream, FullUpstreamFields, OnError, OnNotFound, Upstream, UpstreamFields,
+    ConnectionFields, FullUpstream, FullUpstreamFields, OnError, OnNotFound, Upstream, UpstreamFailure, UpstreamFields,
     UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamWithRegistries,
 };
 pub use usage::{AuditQuery, RecordKind, Usage, UsageFormat, UsageGrouping, UsageQuery};

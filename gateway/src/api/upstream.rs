@@ -77,6 +77,21 @@ pub struct FullUpstream {
     pub stands_for: Option<String>,
     /// Its positions in virtual registries.
     pub registry_upstreams: Vec<UpstreamPosition>,
+    /// Why its last request failed at a gateway of the cluster; null if no gateway reports a failure.
+    pub failure: Option<UpstreamFailure>,
+}
+
+/// The last request of a gateway to an upstream failed, or its last sign-in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpstreamFailure {
+    /// When it failed.
+    pub at: Time,
+    /// The gateway that sent the request. Its log has the details.
+    pub gateway: String,
+    /// The cause.
+    pub cause: String,
+    /// Whether the upstream refuses the stored credentials.
+    pub refuses_credentials: bool,
 }
 
 /// A position in a virtual registry.
@@ -238,6 +253,7 @@ impl FullUpstream {
             ca: settings.ca.as_deref().map(str::to_owned),
             stands_for: settings.stands_for.as_ref().map(ToString::to_string),
             registry_upstreams: UpstreamPosition::list(configuration, upstream.id),
+            failure: None,
         }
     }
 }

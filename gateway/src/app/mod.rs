@@ -3,9 +3,11 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | `mod.rs` | which background tasks run, and the order of the shutdown (drain) |
-//! | `services` | creates all parts and connects them; memory for all downloads; the errors of a start |
+//! | `components` | what a gateway is given at its start, and why a start fails |
+//! | `services` | creates all parts and connects them; memory for all downloads |
 //! | `public_handler` | which component answers a request on the public listener |
 
+mod components;
 mod public_handler;
 mod services;
 
@@ -28,9 +30,9 @@ use tokio_util::task::TaskTracker;
 use tonic::transport::server::TcpIncoming;
 use tracing::{error, info, warn};
 
+pub use self::components::{Components, StartError};
 use self::public_handler::PublicHandler;
 use self::services::Services;
-pub use self::services::{Components, StartError};
 use crate::cleanup::Cleaner;
 use crate::client_address::TrustedProxies;
 use crate::config::Config;

@@ -1,21 +1,18 @@
 //! Creates the parts of a gateway and connects them.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::fleet::Registration;
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::meta::{Leases, MetaError, MetaStore};
-use roadstead_proto::rpc::{Dialer, Guard, Identity};
-use roadstead_storage::blob::BlobStore;
+use roadstead_proto::meta::MetaStore;
+use roadstead_proto::rpc::{Guard, Identity};
 use roadstead_storage::floor::FreeSpaceFloor;
-use roadstead_storage::object::Segments;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::task::TaskTracker;
 
+use super::components::{Components, StartError};
 use crate::audit;
 use crate::audit::segment::SegmentFormat;
 use crate::auth::Authenticator;
@@ -23,6 +20,7 @@ use crate::auth::challenge::PublicUrl;
 use crate::auth::jobs::Jobs;
 use crate::clock::GatewayClock;
 use crate::clock_check::ClockCheck;
+use crate::cluster_failures::ClusterFailures;
 use crate::concurrency::ConcurrencyLimits;
 use crate::config::Config;
 use crate::expiry::Expiries;
@@ -50,7 +48,6 @@ use crate::server::ServerCertificate;
 use crate::shared_content::SharedContent;
 use crate::space::{Scrubber, SpaceManager};
 use crate::stored_objects::StoredObjects;
-use crate::telemetry::Telemetry;
 use crate::token_endpoint::TokenEndpoint;
 use crate::unread_answers::UnreadAnswers;
 use crate::upstream::credential_guard::RefusedCredentials;
@@ -67,43 +64,6 @@ const SPOOL_MEMORY_TOTAL: u64 = 64 * 1024 * 1024;
 /// Concurrent counts of the stored objects. Each reads them all, which takes processor time from pulls.
 const STORAGE_COUNTS_MAX: usize = 4;
 const STORAGE_COUNTS_OF_A_GROUP_MAX: usize = 2;
-
-/// The services that a gateway uses.
-pub struct Components {
-    pub meta: Arc<dyn MetaStore>,
-    /// Leases, for single flight across the cluster.
-    pub leases: Arc<dyn Leases>,
-    /// The blobs of this region.
-    pub store: Arc<dyn BlobStore>,
-    /// The segments of the audit log.
-    pub segments: Segments,
-    /// The blob stores of the other regions that this gateway may read.
-    pub regions: HashMap<RegionId, Arc<dyn BlobStore>>,
-    /// Sends requests to upstreams.
-    pub exchange: Arc<dyn HttpExchange>,
-    /// Sends requests to CI systems. Admins configure these, so any address is allowed.
-    pub identities: Arc<dyn HttpExchange>,
-    pub clock: Arc<dyn Clock>,
-    /// Encrypts and decrypts upstream passwords.
-    pub keyring: Keyring,
-    pub telemetry: Telemetry,
-    /// Opens connections to other gateways. Without certificates, every client that reaches the peer listener may follow
-    /// downloads.
-    pub dialer: Dialer,
-    /// The certificate of both HTTP listeners. Without it, they use plain text.
-    pub certificate: Option<ServerCertificate>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The metadata returned no configuration.
-    #[error("the configuration could not be loaded: {0}")]
-    Metadata(#[from] MetaError),
-    #[error("the spool directory {path} cannot be created: {source}")]
-    Spool { path: std::path::PathBuf, source: std::io::Error },
-    #[error("the directory {path} of the audit log cannot be created: {source}")]
-    Audit { path: std::path::PathBuf, source: std::io::Error },
-}
 
 /// The parts of a gateway, connected with each other.
 pub(super) struct Services {
@@ -170,7 +130,13 @@ impl Services {
         let metrics = Metrics::new(&telemetry.meter());
         let expiries = telemetry.expiries().clone();
         let keyring = Arc::new(keyring);
-        let snapshots = Arc::new(Snapshots::load(Arc::clone(&meta), Arc::clone(&keyring), Arc::clone(&clock)).await?);
+        let snapshots = Snapshots::load(Arc::clone(&meta), Arc::clone(&keyring), Arc::clone(&clock)).await?;
+        let upstream_metrics = metrics.upstreams.clone();
+        telemetry.register(upstream_metrics.clone())?;
+        let snapshots = Arc::new(snapshots.observed_by(move |snapshot| {
+            upstream_metrics
+                .set_upstreams(snapshot.upstreams().map(|view| (view.upstream.id, &view.label, &view.source)));
+        }));
         let metadata_cache = Arc::new(MetadataCache::new(Arc::clone(&meta), config.region.clone(), Arc::clone(&clock)));
         let objects = Arc::new(StoredObjects::new(Arc::clone(&metadata_cache)));
         let registration = Registration {
@@ -212,15 +178,6 @@ impl Services {
             identity.clone(),
             Arc::clone(&clock_check),
         ));
-        let fleet_reporter = Arc::new(FleetReporter {
-            metadata: Arc::clone(&metadata_cache),
-            client: Arc::clone(&client),
-            metrics: metrics.clone(),
-            clock: Arc::clone(&gateway_clock),
-            draining: health.draining().clone(),
-            objects: Arc::clone(&objects),
-            identity: identity.clone(),
-        });
         let context = FetchContext {
             client,
             store: Arc::clone(&store),
@@ -259,6 +216,22 @@ impl Services {
         let opened = audit::open(audit_storage, Arc::clone(&snapshots), Arc::clone(&clock), metrics.clone());
         let (audit_log, audit_tasks, audit_reader) =
             opened.map_err(|source| StartError::Audit { path: config.audit_dir.clone(), source })?;
+        let failures = Arc::new(ClusterFailures::new(
+            config.gateway.0.clone(),
+            Arc::clone(&context.client),
+            Arc::clone(&audit_log),
+            Arc::clone(&clock),
+        ));
+        let fleet_reporter = Arc::new(FleetReporter {
+            metadata: Arc::clone(&metadata_cache),
+            client: Arc::clone(&context.client),
+            metrics: metrics.clone(),
+            clock: Arc::clone(&gateway_clock),
+            draining: health.draining().clone(),
+            objects: Arc::clone(&objects),
+            identity: identity.clone(),
+            failures: Arc::clone(&failures),
+        });
         let refused_sign_ins = Arc::new(RefusedSignIns::new(Arc::clone(&audit_log), Arc::clone(&clock)));
         let warm_up = Arc::new(WarmUp {
             resolver: Arc::clone(&resolver),
@@ -287,6 +260,8 @@ impl Services {
             refused_sign_ins: Arc::clone(&refused_sign_ins),
             audit: Arc::clone(&audit_log),
             audit_reader,
+            failures,
+            session: Arc::clone(&session),
             meta: Arc::clone(&meta),
             snapshots: Arc::clone(&snapshots),
             authenticator: Arc::clone(&authenticator),

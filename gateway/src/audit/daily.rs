@@ -117,7 +117,7 @@ impl DailyUsage {
 
     pub(super) fn count_lost(metrics: &Metrics, lost: u64) {
         if lost > 0 {
-            metrics.audit_dropped("daily", lost);
+            metrics.audit.dropped("daily", lost);
         }
     }
 }

@@ -358,7 +358,7 @@ impl AuditReader {
         let (format, segment) = (self.format.clone(), name.clone());
         let decoded = offload(move || format.decode(&segment, &file)).await.map_err(|_| ReadError::ShuttingDown)?;
         if !decoded.is_verified {
-            self.metrics.audit_unverified();
+            self.metrics.audit.unverified();
             if UNVERIFIED.allows() {
                 warn!(
                     %name,

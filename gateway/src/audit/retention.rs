@@ -81,7 +81,7 @@ impl AuditRetention {
             }
         }
         self.room.set_stored(stored);
-        self.metrics.audit_space(stored, limit);
+        self.metrics.audit.space(stored, limit);
         Ok(())
     }
 

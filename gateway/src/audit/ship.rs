@@ -65,9 +65,9 @@ impl Shipper {
         if let Ok((lost, bytes)) = limited.await {
             if lost > 0 {
                 warn!(lost, "audit records were dropped: the object store is unavailable, and the spool is full");
-                self.metrics.audit_dropped("spool_full", lost);
+                self.metrics.audit.dropped("spool_full", lost);
             }
-            self.metrics.audit_waiting(bytes);
+            self.metrics.audit.waiting(bytes);
         }
         result
     }
@@ -82,7 +82,7 @@ impl Shipper {
             let bytes = Bytes::from(encoded.await.map_err(|_| ShipError::ShuttingDown)??);
             let size = stored_size(bytes.len() as u64);
             let put = self.segments.put(&file.name, bytes).await;
-            self.metrics.audit_segment(if put.is_ok() { "shipped" } else { "failed" });
+            self.metrics.audit.segment(if put.is_ok() { "shipped" } else { "failed" });
             put?;
             self.room.add_stored(size);
             offload(move || std::fs::remove_file(file.path)).await.map_err(|_| ShipError::ShuttingDown)??;

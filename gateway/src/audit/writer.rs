@@ -170,7 +170,7 @@ impl AuditWriter {
         let encode = |event: &AuditEvent| encode(event, &self.gateway, &snapshot);
         let mut lines: Vec<SpoolLine> =
             events.into_iter().filter_map(|event| self.merger.add(event, daily_max, encode)).collect();
-        self.metrics.audit_merged((count - lines.len()) as u64);
+        self.metrics.audit.merged((count - lines.len()) as u64);
         if self.merger.is_due(self.clock.now()) {
             lines.extend(self.merger.take(encode));
         }
@@ -196,9 +196,9 @@ impl AuditWriter {
         {
             warn!(%error, "audit records could not be written to the spool");
         }
-        self.metrics.audit_recorded(written as u64);
+        self.metrics.audit.recorded(written as u64);
         if (written as u64) < count {
-            self.metrics.audit_dropped("disk", count - written as u64);
+            self.metrics.audit.dropped("disk", count - written as u64);
         }
     }
 

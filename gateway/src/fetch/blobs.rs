@@ -141,7 +141,7 @@ impl Blobs {
             }
             let answer = self.open_from(&target, has_copy, needs_download, looked_up).await;
             if let Ok(UpstreamAnswer::NotHere(miss)) = &answer {
-                debug!(upstream = %view.upstream.id, %digest, reason = miss.reason(), "an upstream does not have a blob");
+                debug!(upstream = %view.label, %digest, reason = miss.reason(), "an upstream does not have a blob");
                 metadata.failures.insert(view, target.request_key(), Ok(*miss));
             }
             answer

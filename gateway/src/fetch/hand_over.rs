@@ -47,7 +47,8 @@ impl Interruption {
         others: &mut OtherDownloads,
         offset: u64,
     ) -> ControlFlow<()> {
-        let (digest, upstream) = (fill.digest(), fill.target().view.upstream.id);
+        let digest = fill.digest();
+        let upstream = &fill.target().view.label;
         match self {
             Self::NotHere(not_here) => fill.enter(FillState::NotHere(not_here)),
             Self::Failed(failure) => fill.fail(failure),

@@ -96,7 +96,13 @@ mod tests {
             created_at: Timestamp(0),
             updated_at: Timestamp(0),
         };
-        UpstreamView { guest: None, source: upstream.source(), sign_in: UpstreamCredentials::Anonymous, upstream }
+        UpstreamView {
+            guest: None,
+            label: Arc::default(),
+            source: upstream.source(),
+            sign_in: UpstreamCredentials::Anonymous,
+            upstream,
+        }
     }
 
     #[test]

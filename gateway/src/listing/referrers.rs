@@ -71,7 +71,7 @@ impl Lister {
                 // Without the answer of the upstream that has the image, an empty list could be wrong.
                 Err(error) if is_source_known && position == 0 => return Err(error),
                 Err(error) => {
-                    warn!(upstream = %view.upstream.id, repository = %permit.repository(), %subject, error = error.detail(),
+                    warn!(upstream = %view.label, repository = %permit.repository(), %subject, error = error.detail(),
                           "an upstream could not list the referrers of a manifest: the list has only those of the other upstreams");
                     failed.get_or_insert(error);
                 }

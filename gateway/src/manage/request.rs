@@ -8,6 +8,7 @@ use roadstead_proto::domain::configuration::{Configuration, ConfigurationQuota};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::principal::Role;
+use roadstead_proto::domain::refusal::Refusal;
 use roadstead_proto::domain::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::domain::upstream::Upstream;
 use roadstead_proto::meta::MetaError;
@@ -91,7 +92,7 @@ impl Call {
         let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
         self.record(described(&command, applied.as_ref().ok(), &before), outcome).await;
         info!(request = ?self.request, principal.kind, principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
-        let outcome = applied?;
+        let outcome = applied.map_err(|error| with_names(error, &before))?;
         Ok((outcome, self.manage.after_a_change().await?))
     }
 
@@ -201,4 +202,16 @@ impl Call {
 
 pub(super) fn find_group<'a>(configuration: &'a Configuration, name: &GroupName) -> Result<&'a Group, ApiError> {
     configuration.groups.iter().find(|group| name.is(group)).ok_or(ApiError::NotFound)
+}
+
+/// Replaces the number of a shared upstream in a refusal by its name. The caller's registry uses it, or an admin is adding it.
+fn with_names(error: MetaError, snapshot: &Snapshot) -> ApiError {
+    if let MetaError::Refused(refusal @ Refusal::OpensSharedUpstream(id)) = &error
+        && let Some(view) = snapshot.upstream(*id)
+    {
+        let reason =
+            refusal.to_string().replace(&format!("upstream {id}"), &format!("upstream `{}`", view.label.with_group()));
+        return ApiError::field(refusal.field().unwrap_or("base"), reason);
+    }
+    error.into()
 }

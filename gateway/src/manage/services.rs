@@ -18,9 +18,11 @@ use crate::audit::log::AuditLog;
 use crate::audit::read::AuditReader;
 use crate::auth::Authenticator;
 use crate::auth::challenge::PublicUrl;
+use crate::cluster_failures::ClusterFailures;
 use crate::concurrency::ConcurrencyLimits;
 use crate::config::{AnonymousPull, Quotas};
 use crate::expiry::Expiries;
+use crate::lease::Session;
 use crate::meta::configuration_watch::Snapshots;
 use crate::refused_sign_ins::RefusedSignIns;
 use crate::resolve::Resolver;
@@ -41,6 +43,8 @@ pub struct Manage {
     pub(crate) audit: Arc<AuditLog>,
     pub(crate) refused_sign_ins: Arc<RefusedSignIns>,
     pub(crate) audit_reader: AuditReader,
+    pub(crate) failures: Arc<ClusterFailures>,
+    pub(crate) session: Arc<Session>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) client: Arc<UpstreamClient>,

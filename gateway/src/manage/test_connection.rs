@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use roadstead_proto::domain::epoch::Epoch;
+use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::Timestamp;
@@ -23,6 +24,7 @@ use super::upstreams::{credentials, permitted};
 use crate::api::{ConnectionFields, ConnectionTest};
 use crate::meta::snapshot::{UpstreamCredentials, UpstreamView};
 use crate::upstream::connection_test;
+use crate::upstream::credential_guard::UNSAVED_UPSTREAM;
 use crate::upstream::error::{UpstreamFault, is_unresolvable_or_forbidden};
 use crate::upstream::network::{NetworkReach, on_behalf_of};
 
@@ -168,8 +170,7 @@ async fn run(call: Call, target: Target) -> Result<Reply, ApiError> {
 async fn test(call: &Call, target: Target) -> ConnectionTest {
     let Target { group, stored, url, sign_in, ca } = target;
     let upstream = Upstream {
-        // No upstream has this number, so a test does not change the state that is kept per upstream.
-        id: UpstreamId(0),
+        id: UNSAVED_UPSTREAM,
         group,
         settings: UpstreamSettings { ca, ..UpstreamSettings::new("", url) },
         epoch: Epoch(0),
@@ -181,7 +182,14 @@ async fn test(call: &Call, target: Target) -> ConnectionTest {
         // A sign-in that works ends the pause of all upstreams with these credentials.
         source.credential = call.manage.keyring.credential_id(username, password);
     }
-    let view = UpstreamView { guest: None, source, sign_in, upstream };
+    let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
+    let mut view = UpstreamView { guest: None, source, sign_in, upstream, label };
+    let saved = stored.and_then(|id| call.manage.snapshots.current().upstream(id));
+    if let Some(saved) = saved.filter(|saved| saved.source == view.source) {
+        view.upstream.id = saved.upstream.id;
+        view.upstream.settings.name.clone_from(&saved.upstream.settings.name);
+        view.label = Arc::clone(&saved.label);
+    }
     let turn = call.manage.connection_tests.take(&call.caller.group);
     let (result, is_for_admins) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
         Ok(_turn) => connect(call, &view).await,

@@ -35,6 +35,7 @@ pub struct Snapshots {
     last_event: AtomicU64,
     /// The revision up to which every change is applied here.
     reached: watch::Sender<u64>,
+    observer: Box<dyn Fn(&Snapshot) + Send + Sync>,
 }
 
 impl std::fmt::Debug for Snapshots {
@@ -57,7 +58,14 @@ impl Snapshots {
         let current = ArcSwap::from_pointee(Snapshot::build(configuration, &keyring));
         let (last_event, reached) =
             (AtomicU64::new(clock.monotonic().0), watch::Sender::new(current.load().revision.0));
-        Ok(Self { current, keyring, meta, clock, last_event, reached })
+        Ok(Self { current, keyring, meta, clock, last_event, reached, observer: Box::new(|_| ()) })
+    }
+
+    /// Calls `observer` with the current snapshot, and with each later one before a request uses it.
+    #[must_use]
+    pub fn observed_by(self, observer: impl Fn(&Snapshot) + Send + Sync + 'static) -> Self {
+        observer(&self.current());
+        Self { observer: Box::new(observer), ..self }
     }
 
     /// Time since the last event from the metadata. Later revocations are unknown here.
@@ -114,7 +122,9 @@ impl Snapshots {
         if revision < at_least.max(self.current().revision) {
             return Err(MetaError::Unavailable(format!("the node that answered is only at revision {}", revision.0)));
         }
-        self.current.store(Arc::new(Snapshot::build(configuration, &self.keyring)));
+        let snapshot = Snapshot::build(configuration, &self.keyring);
+        (self.observer)(&snapshot);
+        self.current.store(Arc::new(snapshot));
         info!(revision = revision.0, "configuration loaded");
         Ok(revision)
     }

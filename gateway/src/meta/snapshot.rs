@@ -7,6 +7,7 @@ use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::identity::{ClaimRule, GitLabInstance, IdentityProvider, Jwks, ProviderSettings};
+use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::object::ProtectedImages;
 use roadstead_proto::domain::principal::{Token, TokenHash};
@@ -105,6 +106,8 @@ impl TokenIndex {
 pub struct RegistryView {
     /// Shared, because pulls that rules apply to get a view of their own.
     pub registry: Arc<Registry>,
+    /// Its name in logs. It depends on other groups, so responses do not contain it.
+    pub label: Arc<Label>,
     /// In lookup order.
     pub upstreams: Vec<Arc<UpstreamView>>,
     /// Whether it is reduced to an upstream that the client named. Its pulls say nothing about the whole registry.
@@ -119,6 +122,8 @@ pub struct RegistryView {
 #[derive(Debug, Clone)]
 pub struct UpstreamView {
     pub upstream: Upstream,
+    /// Its name in logs and metrics. It depends on other groups, so responses do not contain it.
+    pub label: Arc<Label>,
     /// That group, if it is not the owner.
     pub guest: Option<GroupId>,
     /// The upstream's origin and the identity of its credentials.
@@ -152,24 +157,25 @@ impl UpstreamCredentials {
 
 impl RegistryView {
     /// Builds a registry from its upstreams in lookup order.
-    pub fn new(registry: Registry, upstreams: Vec<Arc<UpstreamView>>) -> Self {
+    pub fn new(registry: Registry, label: Arc<Label>, upstreams: Vec<Arc<UpstreamView>>) -> Self {
         let registry = Arc::new(registry);
         let upstreams_by_namespace = by_namespace(registry.group, upstreams.iter().map(|view| &view.upstream));
         let namespaces = upstreams_by_namespace
             .into_iter()
             .filter_map(|(namespace, upstream)| {
                 let view = upstreams.iter().find(|view| view.upstream.id == upstream.id)?;
-                Some((namespace, Arc::new(Self::narrowed(&registry, view))))
+                Some((namespace, Arc::new(Self::narrowed(&registry, &label, view))))
             })
             .collect();
         let has_rules = upstreams.iter().any(|view| view.has_rules());
-        Self { registry, upstreams, is_narrowed: false, has_rules, namespaces }
+        Self { registry, label, upstreams, is_narrowed: false, has_rules, namespaces }
     }
 
     /// The registry reduced to one upstream, which the client named.
-    pub fn narrowed(registry: &Arc<Registry>, upstream: &Arc<UpstreamView>) -> Self {
+    pub fn narrowed(registry: &Arc<Registry>, label: &Arc<Label>, upstream: &Arc<UpstreamView>) -> Self {
         Self {
             registry: Arc::clone(registry),
+            label: Arc::clone(label),
             upstreams: vec![Arc::clone(upstream)],
             is_narrowed: true,
             has_rules: upstream.has_rules(),
@@ -180,7 +186,7 @@ impl RegistryView {
     /// The registry reduced to the upstreams whose rules allow a pull.
     pub fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
         let registry = Arc::clone(&self.registry);
-        Self { registry, upstreams, namespaces: HashMap::new(), ..*self }
+        Self { registry, label: Arc::clone(&self.label), upstreams, namespaces: HashMap::new(), ..*self }
     }
 
     /// The namespace that limits a pull by the path of this registry. A registry with a single upstream was configured as a mirror of
@@ -203,10 +209,20 @@ impl RegistryView {
 impl Snapshot {
     /// Builds the snapshot of a configuration and decrypts its credentials.
     pub fn build(configuration: Configuration, keyring: &Keyring) -> Self {
+        let groups: HashMap<GroupId, Group> = configuration.groups.into_iter().map(|group| (group.id, group)).collect();
+        let upstream_labels =
+            labels(&groups, configuration.upstreams.iter().map(|one| (one.id.0, one.group, &*one.settings.name)));
+        let registry_labels =
+            labels(&groups, configuration.registries.iter().map(|one| (one.id.0, one.group, &*one.name)));
         let views: HashMap<UpstreamId, Arc<UpstreamView>> = configuration
             .upstreams
             .into_iter()
-            .map(|upstream| (upstream.id, Arc::new(UpstreamView::build(upstream, keyring))))
+            .map(|upstream| {
+                (
+                    upstream.id,
+                    Arc::new(UpstreamView::build(Arc::clone(&upstream_labels[&upstream.id.0]), upstream, keyring)),
+                )
+            })
             .collect();
         let mut registries: HashMap<RegistryId, (Registry, Vec<Arc<UpstreamView>>)> =
             configuration.registries.into_iter().map(|registry| (registry.id, (registry, Vec::new()))).collect();
@@ -231,11 +247,13 @@ impl Snapshot {
             admissions,
             registries: registries
                 .into_iter()
-                .map(|(id, (registry, linked))| (id, Arc::new(RegistryView::new(registry, linked))))
+                .map(|(id, (registry, linked))| {
+                    (id, Arc::new(RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked)))
+                })
                 .collect(),
             tokens: configuration.tokens.into_iter().collect(),
             signing: SigningKeys::build(configuration.signing_keys, keyring),
-            groups: configuration.groups.into_iter().map(|group| (group.id, group)).collect(),
+            groups,
             identity_providers: configuration.identity_providers,
             claim_rules: configuration.claim_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
             gitlab: configuration.gitlab,
@@ -243,7 +261,27 @@ impl Snapshot {
     }
 }
 
+/// The labels of objects, which are given as ID, group and name.
+fn labels<'a>(
+    groups: &'a HashMap<GroupId, Group>,
+    objects: impl Iterator<Item = (u64, GroupId, &'a str)>,
+) -> HashMap<u64, Arc<Label>> {
+    let path = |group| groups.get(&group).map_or("", |group| group.path.as_str());
+    let objects: Vec<_> = objects.map(|(id, group, name)| (id, path(group), name)).collect();
+    Label::of_all(&objects).into_iter().map(|(id, label)| (id, Arc::new(label))).collect()
+}
+
 impl Snapshot {
+    /// The path of a group, for logs and metrics.
+    pub fn group_path(&self, id: GroupId) -> String {
+        self.groups.get(&id).map_or_else(|| id.to_string(), |group| group.path.clone())
+    }
+
+    /// The upstreams of all registries. A shared one appears once for each registry.
+    pub fn upstreams(&self) -> impl Iterator<Item = &Arc<UpstreamView>> {
+        self.registries.values().flat_map(|registry| &registry.upstreams)
+    }
+
     /// The upstream with this id, if any registry uses it.
     pub fn upstream(&self, id: UpstreamId) -> Option<Arc<UpstreamView>> {
         self.registries.values().find_map(|registry| registry.upstream(id).cloned())
@@ -271,12 +309,12 @@ impl UpstreamView {
         !settings.rules.as_slice().is_empty() || !settings.owns.patterns().is_empty()
     }
 
-    fn build(mut upstream: Upstream, keyring: &Keyring) -> Self {
+    fn build(label: Arc<Label>, mut upstream: Upstream, keyring: &Keyring) -> Self {
         upstream.settings.qualify_patterns();
         let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), keyring);
         if let UpstreamCredentials::Sealed(error) = &sign_in {
-            warn!(upstream = %upstream.id, %error, "the stored credentials of an upstream cannot be decrypted: nothing new is pulled from it");
+            warn!(upstream = %label, %error, "the stored credentials of an upstream cannot be decrypted: nothing new is pulled from it");
         }
-        Self { source: upstream.source(), sign_in, upstream, guest: None }
+        Self { source: upstream.source(), sign_in, upstream, label, guest: None }
     }
 }

@@ -28,7 +28,13 @@ fn view() -> UpstreamView {
         created_at: NOW,
         updated_at: NOW,
     };
-    UpstreamView { guest: None, source: upstream.source(), upstream, sign_in: UpstreamCredentials::Anonymous }
+    UpstreamView {
+        guest: None,
+        label: std::sync::Arc::default(),
+        source: upstream.source(),
+        upstream,
+        sign_in: UpstreamCredentials::Anonymous,
+    }
 }
 
 #[test]

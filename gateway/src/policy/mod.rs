@@ -74,7 +74,7 @@ impl Permit {
     /// A permit for the same repository, reduced to one upstream of the registry.
     #[must_use]
     pub fn at(&self, upstream: &Arc<UpstreamView>) -> Self {
-        let registry = Arc::new(RegistryView::narrowed(&self.registry.registry, upstream));
+        let registry = Arc::new(RegistryView::narrowed(&self.registry.registry, &self.registry.label, upstream));
         let (repository, namespace) = (self.repository.clone(), self.namespace.clone());
         Self { registry, repository, namespace, denial: None, ..self.clone() }
     }
@@ -218,7 +218,7 @@ mod tests {
             created_at: Timestamp(0),
             updated_at: Timestamp(0),
         };
-        let view = RegistryView::new(registry, vec![]);
+        let view = RegistryView::new(registry, Arc::default(), vec![]);
         Snapshot { registries: [(RegistryId(1), Arc::new(view))].into(), ..Snapshot::default() }
     }
 

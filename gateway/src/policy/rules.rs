@@ -103,7 +103,7 @@ pub(super) fn substitute(
         settings.url.is_same_address(url) || served.any(|own| own.is_same_registry(namespace))
     });
     let next = same.find(|view| !view.upstream.settings.owns.excludes(repository))?;
-    Some(Arc::new(RegistryView::narrowed(&whole.registry, next)))
+    Some(Arc::new(RegistryView::narrowed(&whole.registry, &whole.label, next)))
 }
 
 fn denial(upstream: &UpstreamView, rule: Option<usize>) -> Denial {
@@ -133,6 +133,7 @@ mod tests {
             let upstream = Upstream { id: UpstreamId(id), group, settings, epoch, created_at: now, updated_at: now };
             Arc::new(UpstreamView {
                 guest: None,
+                label: Arc::default(),
                 source: upstream.source(),
                 sign_in: UpstreamCredentials::Anonymous,
                 upstream,
@@ -149,7 +150,7 @@ mod tests {
             created_at: Timestamp(0),
             updated_at: Timestamp(0),
         };
-        let registry = Arc::new(RegistryView::new(registry, (1..).zip(upstreams).map(view).collect()));
+        let registry = Arc::new(RegistryView::new(registry, Arc::default(), (1..).zip(upstreams).map(view).collect()));
         let (allowed, denial) = apply(&registry, &"team/app".parse().unwrap(), None);
         assert_eq!(denial, None);
         allowed.upstreams.iter().map(|view| view.upstream.id.0).collect()

@@ -185,7 +185,7 @@ impl PullAuthorizer {
         let reason = match policy::decide(snapshot, principal, target, self.anonymous_pull.applies(head)) {
             Err(PermitError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
             Err(PermitError::UnknownNamespace) => {
-                let registry = snapshot.registries.get(&registry).map(|view| Arc::clone(&view.registry));
+                let registry = snapshot.registries.get(&registry).map(|view| Arc::clone(&view.label));
                 let unknown = registry.zip(namespace.cloned());
                 return Err(unknown.map_or(PullError::UnknownRegistry, |(registry, namespace)| {
                     PullError::UnknownNamespace { registry, namespace, has_path: pull.registry.is_some() }

@@ -12,7 +12,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use roadstead_proto::domain::image::NameError;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::namespace::Namespace;
-use roadstead_proto::domain::registry::Registry;
+use roadstead_proto::domain::label::Label;
 use roadstead_proto::error::ErrorCode;
 use serde::Serialize;
 
@@ -41,7 +41,7 @@ pub(super) enum PullError {
     /// The path names no registry, and no mirror registry is configured.
     NoRegistry,
     UnknownNamespace {
-        registry: Arc<Registry>,
+        registry: Arc<Label>,
         namespace: Namespace,
         has_path: bool,
     },

@@ -170,10 +170,10 @@ impl Puller {
         if let Err(PullError::UnknownNamespace { registry, namespace, .. }) = &result {
             // Clients print nothing when a mirror refuses them.
             warn!(
-                request = ?id, registry = %registry.id, %namespace,
+                request = ?id, %registry, %namespace,
                 "a mirror request is refused, and the client pulls past the cache: no upstream of the registry stands for its `ns`"
             );
-            self.metrics.mirror_request_refused(registry.id, namespace);
+            self.metrics.mirror_request_refused(registry, namespace);
         }
         let response = result.unwrap_or_else(|error| error_response(&error, id));
         let cache = response.cache;

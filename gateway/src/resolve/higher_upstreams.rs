@@ -96,7 +96,7 @@ impl HigherUpstreams {
         }
         match tag_request.get(&mut request).await? {
             UpstreamAnswer::Here(_) => info!(
-                registry = %registry.registry.id, %repository, %tag, upstream = %view.upstream.id,
+                registry = %registry.label, %repository, %tag, upstream = %view.label,
                 "a higher upstream has the tag again and serves it from now on"
             ),
             UpstreamAnswer::NotHere(miss) => {

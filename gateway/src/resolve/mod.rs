@@ -36,7 +36,8 @@ use roadstead_proto::domain::limits;
 use crate::cache::Cache;
 use crate::concurrency::{ConcurrencyLimits, Requesters};
 use crate::fetch::FetchContext;
-use crate::fetch::manifests::Manifests;
+use crate::fetch::manifests::{Manifest, Manifests};
+use crate::meta::snapshot::UpstreamView;
 use crate::policy::Permit;
 use crate::remembered::Remembered;
 use crate::single_flight::SingleFlight;
@@ -135,6 +136,16 @@ impl Resolver {
     /// Fetches a manifest that is no longer stored, although it may still be in memory.
     pub async fn fetch_digest(&self, permit: &Permit, digest: &Digest) -> ResolveResult {
         self.digests.look_up(permit, digest, &Requesters::new(permit.requester())).await
+    }
+
+    /// A manifest that was cached from an upstream. No upstream is asked.
+    pub async fn cached_manifest(
+        &self,
+        permit: &Permit,
+        view: &Arc<UpstreamView>,
+        digest: &Digest,
+    ) -> Option<Manifest> {
+        self.tags.copies.manifests.cached(permit, view, digest).await
     }
 
     /// Predicts a pull of a tag.

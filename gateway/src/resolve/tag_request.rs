@@ -195,7 +195,7 @@ impl TagRequest<'_> {
         entry.gone_since = if forbidden { Some(Timestamp(0)) } else { entry.gone_since.or(Some(now)) };
         if !is_usable(view, &entry, now) {
             info!(
-                repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.upstream.id, forbidden,
+                repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, forbidden,
                 "the upstream no longer delivers a tag; its cached copy is no longer served"
             );
         }

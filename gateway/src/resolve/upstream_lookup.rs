@@ -131,11 +131,10 @@ async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) -> TagResult 
 
 /// Serves a copy after an error, or after its upstream has answered "not here".
 fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, error: Option<&FetchError>) -> Resolved {
-    let (registry, repository) = (request.permit.registry().registry.id, request.permit.repository());
     let cause = if error.is_some() { "the upstream lookup of a tag failed" } else { "a tag no longer exists upstream" };
     warn!(
-        %registry, %repository, tag = %request.state.tag, upstream = %copy.view.upstream.id,
-        error = error.map(FetchError::detail), "{cause}; its cached copy is served"
+        registry = %request.permit.registry().label, repository = %request.permit.repository(), tag = %request.state.tag,
+        upstream = %copy.view.label, error = error.map(FetchError::detail), "{cause}; its cached copy is served"
     );
     copy.stale(error.map_or("not-found", FetchError::reason), request.copies.clock.now())
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use roadstead_proto::domain::fleet::{RetryAfter, SourceStatus};
+use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::Monotonic;
@@ -24,6 +25,7 @@ use tracing::{info, warn};
 
 use super::circuit_breaker::{BreakerPermit, CircuitBreaker, RequestResult, counts_as_failure};
 use super::error::{UpstreamAnswer, UpstreamFault};
+use super::last_failure::LastFailure;
 use super::rate_limit::RateLimitStatus;
 use crate::cache::Cache;
 use crate::meta::snapshot::UpstreamView;
@@ -64,12 +66,14 @@ struct SourceHealth {
     recovered_at: Option<Monotonic>,
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
+    last_failure: LastFailure,
 }
 
 impl SourceHealth {
     fn apply_recovery(&mut self, at: Monotonic) {
         self.blobs.apply_recovery(at);
         self.manifests.apply_recovery(at);
+        self.last_failure.apply_recovery(at);
     }
 
     fn breaker(&mut self, circuit: Circuit) -> &mut CircuitBreaker {
@@ -105,6 +109,7 @@ pub(super) struct RequestGuard {
     circuit: Circuit,
     permit: Option<BreakerPermit>,
     upstream: UpstreamId,
+    label: Arc<Label>,
     metrics: Metrics,
 }
 
@@ -127,24 +132,24 @@ impl CircuitBreakers {
             let mut locked = lock(&health);
             if !locked.upstreams.contains(&view.upstream.id) {
                 locked.upstreams.push(view.upstream.id);
-                self.metrics.label_upstream(view.upstream.group, view.upstream.id);
             }
             let breaker = locked.breaker(circuit);
             let before = breaker.level();
             let permit = breaker.admit(subject, is_resume, now);
             if breaker.level() != before {
-                self.metrics.breaker(view.upstream.id, circuit.label(), breaker.level());
+                self.metrics.upstreams.breaker(view.upstream.id, circuit.label(), breaker.level());
             }
             permit
         };
         let permit = permit.inspect_err(|fault| {
-            self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+            self.metrics.upstreams.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
         })?;
         Ok(RequestGuard {
             health,
             circuit,
             permit: Some(permit),
             upstream: view.upstream.id,
+            label: Arc::clone(&view.label),
             metrics: self.metrics.clone(),
         })
     }
@@ -163,12 +168,12 @@ impl CircuitBreakers {
     /// Records the rate budget that a response reports.
     pub(super) fn record_rate_budget(&self, view: &UpstreamView, headers: &HeaderMap, now: Monotonic) {
         let Some(reading) = RateLimitStatus::from_headers(headers, now) else { return };
-        self.metrics.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
+        self.metrics.upstreams.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
         let health = self.sources.get_or_default(&key(view));
         let mut locked = lock(&health);
         if reading.answer.remaining == 0 && locked.budget.as_ref().is_none_or(|before| before.answer.remaining > 0) {
             warn!(
-                upstream = %view.upstream.id, limit = ?reading.answer.limit, window = ?reading.validity,
+                upstream = %view.label, limit = ?reading.answer.limit, window = ?reading.validity,
                 counted_as = reading.answer.identity.as_deref().unwrap_or_default(),
                 "the rate budget of an upstream is used up: cached tags stay valid until its window ends"
             );
@@ -185,6 +190,29 @@ impl CircuitBreakers {
         let mut locked = lock(&health);
         locked.recovered_at = Some(now);
         locked.apply_recovery(now);
+    }
+
+    /// Records that a connection test failed.
+    pub(super) fn record_failed_test(&self, view: &UpstreamView, fault: &UpstreamFault, now: Monotonic) {
+        lock(&self.sources.get_or_default(&key(view))).last_failure.record(
+            Circuit::Manifests.label(),
+            Some(fault),
+            now,
+        );
+    }
+
+    /// The sources whose last request failed, each with the time and the fault.
+    pub(super) fn failures(
+        &self,
+        now: Monotonic,
+    ) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, UpstreamFault)> {
+        self.sources.iter().filter_map(move |entry| {
+            let ((group, source), health) = &*entry;
+            let locked = lock(health);
+            let is_paused = locked.blobs.refusal(now).is_some() || locked.manifests.refusal(now).is_some();
+            let failure = locked.last_failure.latest().filter(|failure| is_paused || failure.is_valid(now))?;
+            Some((*group, source.clone(), failure.at, failure.answer.clone()))
+        })
     }
 
     /// The valid rate budgets and waits that sources reported to this gateway, for the other gateways.
@@ -227,13 +255,13 @@ impl CircuitBreakers {
                 && locked.budget.as_ref().is_none_or(|current| reading.supersedes(current))
             {
                 for upstream in &locked.upstreams {
-                    self.metrics.rate_budget(*upstream, reading.answer.limit, reading.answer.remaining);
+                    self.metrics.upstreams.rate_budget(*upstream, reading.answer.limit, reading.answer.remaining);
                 }
                 (locked.budget, locked.is_local) = (Some(reading), false);
             }
             for (circuit, wait) in [(Circuit::Blobs, status.blobs), (Circuit::Manifests, status.manifests)] {
                 if let Some(wait) = wait {
-                    self.apply_wait(&mut locked, circuit, wait, requested_at, now);
+                    self.apply_wait(&mut locked, &status.source, circuit, wait, requested_at, now);
                 }
             }
         }
@@ -242,6 +270,7 @@ impl CircuitBreakers {
     fn apply_wait(
         &self,
         health: &mut SourceHealth,
+        source: &SourceId,
         circuit: Circuit,
         wait: RetryAfter,
         requested_at: Monotonic,
@@ -256,9 +285,9 @@ impl CircuitBreakers {
         if before == after {
             return;
         }
-        info!(upstreams = ?health.upstreams, circuit = circuit.label(), %status, "the upstream requested a pause from another gateway: this gateway pauses its requests too");
+        info!(at = source.base.as_str(), circuit = circuit.label(), %status, "the upstream requested a pause from another gateway: this gateway pauses its requests too");
         for upstream in &health.upstreams {
-            self.metrics.breaker(*upstream, circuit.label(), after);
+            self.metrics.upstreams.breaker(*upstream, circuit.label(), after);
         }
     }
 
@@ -283,6 +312,7 @@ impl CircuitBreakers {
 impl RequestGuard {
     /// Records how the request ended.
     pub(super) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>, UpstreamFault>, now: Monotonic) {
+        lock(&self.health).last_failure.record(self.circuit.label(), answer.as_ref().err(), now);
         let result = match answer {
             Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
             _ => RequestResult::Answered,
@@ -292,7 +322,8 @@ impl RequestGuard {
 
     fn end(&mut self, result: RequestResult, now: Monotonic) {
         let Some(permit) = self.permit.take() else { return };
-        let (upstream, circuit) = (self.upstream, self.circuit.label());
+        let upstream = &self.label;
+        let circuit = self.circuit.label();
         let (before, after) = {
             let mut locked = lock(&self.health);
             let breaker = locked.breaker(self.circuit);
@@ -307,7 +338,7 @@ impl RequestGuard {
         if before == after {
             return;
         }
-        self.metrics.breaker(upstream, circuit, after);
+        self.metrics.upstreams.breaker(self.upstream, circuit, after);
         match result {
             RequestResult::Fault(fault) => {
                 let fault = fault.detail();

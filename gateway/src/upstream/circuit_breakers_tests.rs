@@ -24,7 +24,13 @@ fn view() -> UpstreamView {
     let settings = UpstreamSettings::new("first", "http://127.0.0.1:1".parse().unwrap());
     let (id, group, epoch) = (UpstreamId(1), GroupId(1), Epoch(1));
     let upstream = Upstream { id, group, settings, epoch, created_at: Timestamp(0), updated_at: Timestamp(0) };
-    UpstreamView { guest: None, source: upstream.source(), upstream, sign_in: UpstreamCredentials::Anonymous }
+    UpstreamView {
+        guest: None,
+        label: Arc::default(),
+        source: upstream.source(),
+        upstream,
+        sign_in: UpstreamCredentials::Anonymous,
+    }
 }
 
 fn at(seconds: u64) -> Monotonic {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::fleet::SourceStatus;
+use roadstead_proto::domain::fleet::{SourceFailure, SourceStatus};
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
@@ -114,7 +114,7 @@ impl UpstreamClient {
     /// sent.
     pub fn open_fault(&self, view: &UpstreamView, circuit: Circuit) -> Option<UpstreamFault> {
         let fault = self.breakers.refusal(view, circuit, self.clock.monotonic())?;
-        self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+        self.metrics.upstreams.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
         Some(fault)
     }
 
@@ -173,6 +173,24 @@ impl UpstreamClient {
     pub fn source_statuses(&self) -> Vec<SourceStatus> {
         let now = self.clock.monotonic();
         self.breakers.report(now).into_iter().chain(self.guard.report(now)).take(REPORTED_SOURCES_MAX).collect()
+    }
+
+    /// The sources whose last request or sign-in failed at this gateway, which has the name `gateway`.
+    pub fn failing_sources(&self, gateway: &str) -> Vec<SourceStatus> {
+        let now = self.clock.monotonic();
+        let status = |(group, source, at, fault): (GroupId, SourceId, Monotonic, UpstreamFault)| {
+            let refuses_credentials = matches!(fault, UpstreamFault::CredentialsRefused(_));
+            let failure = SourceFailure {
+                gateway: gateway.to_owned(),
+                age: now.since(at),
+                cause: fault.to_string(),
+                refuses_credentials,
+            };
+            SourceStatus { failure: Some(failure), ..SourceStatus::new(group, source) }
+        };
+        // Two limits, so that refusals, which last for days, do not hide an outage.
+        let refusals = self.guard.failures(now).take(REPORTED_SOURCES_MAX / 2);
+        refusals.chain(self.breakers.failures(now)).take(REPORTED_SOURCES_MAX).map(status).collect()
     }
 
     /// Applies the reports of other gateways, which were requested at `requested_at`.

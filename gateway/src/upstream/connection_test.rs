@@ -12,7 +12,7 @@ use roadstead_proto::domain::registry::GroupId;
 
 use super::circuit_breakers::Circuit;
 use super::client::UpstreamClient;
-use super::credential_guard::Account;
+use super::credential_guard::{Account, UNSAVED_UPSTREAM};
 use super::error::{UpstreamAnswer, UpstreamFault};
 use super::sign_in::ping;
 use crate::concurrency::{Requester, Requesters};
@@ -28,14 +28,21 @@ pub fn deadline(client: &UpstreamClient, group: GroupId) -> Deadline {
     Deadline::of(&requesters, CONNECTION_TEST_TIMEOUT.min(client.tokens.timeout))
 }
 
-/// Tests the connection to an upstream. A success ends the pauses that it disproves, at all gateways.
+/// Tests the connection to an upstream. A success ends the pauses that it disproves, at all gateways. A failure with
+/// the stored settings is recorded like that of a pull.
 ///
 /// # Errors
 /// The fault that ended the test.
 pub async fn run(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadline) -> Result<(), UpstreamFault> {
-    tokio::time::timeout(deadline.remaining(), sign_in_once(client, view, deadline))
-        .await
-        .map_err(|_| deadline.over())??;
+    let result = tokio::time::timeout(deadline.remaining(), sign_in_once(client, view, deadline)).await;
+    let result = result.unwrap_or_else(|_| Err(deadline.over()));
+    if let Err(fault) = &result {
+        if view.upstream.id != UNSAVED_UPSTREAM {
+            client.guard.record(&Account::of(view), &result);
+            client.breakers.record_failed_test(view, fault, client.clock.monotonic());
+        }
+        return result;
+    }
     client.guard.record_accepted(&Account::of(view));
     client.breakers.record_recovery(view, client.clock.monotonic());
     Ok(())

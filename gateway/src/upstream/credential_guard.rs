@@ -20,6 +20,7 @@ use http::StatusCode;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::fleet::SourceStatus;
 use roadstead_proto::domain::image::RepositoryName;
+use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::{Monotonic, Timestamp};
@@ -45,6 +46,11 @@ const CONCURRENT_AFTER_QUIET: usize = 4;
 const CONCURRENT_MAX: usize = 32;
 /// Time without an accepted request after which the password may have changed.
 const QUIET: Duration = Duration::from_secs(10);
+/// How long a refusal is shown without another sign-in. Those of replaced credentials are never disproved.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The ID in a connection test with other settings than the stored ones. No upstream has it.
+pub const UNSAVED_UPSTREAM: UpstreamId = UpstreamId(0);
 
 /// Reports that an upstream refused its stored credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +61,8 @@ pub struct RefusedCredentials {
     pub group: GroupId,
     /// Its name.
     pub name: String,
+    /// Its name in logs.
+    pub label: Arc<Label>,
     /// The status of the refusal.
     pub status: StatusCode,
 }
@@ -66,6 +74,7 @@ pub(super) struct Account {
     upstream: UpstreamId,
     pub(super) group: GroupId,
     name: String,
+    label: Arc<Label>,
     saved_at: Timestamp,
 }
 
@@ -73,7 +82,14 @@ impl Account {
     pub(super) fn of(view: &UpstreamView) -> Self {
         let upstream = &view.upstream;
         let (name, saved_at) = (upstream.settings.name.clone(), upstream.updated_at);
-        Self { source: view.source.clone(), upstream: upstream.id, group: upstream.group, name, saved_at }
+        Self {
+            source: view.source.clone(),
+            upstream: upstream.id,
+            group: upstream.group,
+            name,
+            label: Arc::clone(&view.label),
+            saved_at,
+        }
     }
 }
 
@@ -147,7 +163,7 @@ impl CredentialGuard {
             if state.saved_at < account.saved_at {
                 state.saved_at = account.saved_at;
                 self.end_pause(&mut state);
-                self.metrics.credentials_refused(account.upstream, false);
+                self.metrics.upstreams.credentials_refused(account.upstream, false);
             }
             let is_quiet = state.accepted.is_some_and(|(at, _)| self.clock.monotonic().since(at) > QUIET);
             if is_quiet && state.concurrent > CONCURRENT_AFTER_QUIET {
@@ -220,6 +236,18 @@ impl CredentialGuard {
         })
     }
 
+    /// The stored credentials whose last sign-in was refused, each with the time and the fault.
+    pub(super) fn failures(
+        &self,
+        now: Monotonic,
+    ) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, UpstreamFault)> {
+        self.attempts.iter().filter_map(move |entry| {
+            let Timed { answer, at, .. } = entry.1.state().refusal.clone()?;
+            let is_shown = answer.upstream != UNSAVED_UPSTREAM && now.since(at) < REFUSAL_SHOWN_FOR;
+            is_shown.then(|| (answer.group, entry.0.clone(), at, UpstreamFault::CredentialsRefused(answer.status)))
+        })
+    }
+
     /// Ends a pause that began before the sign-in that a gateway reports.
     pub(super) fn apply(&self, status: &SourceStatus, requested_at: Monotonic) {
         let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
@@ -230,9 +258,9 @@ impl CredentialGuard {
     }
 
     fn end_pause(&self, state: &mut CredentialState) {
-        if let Some(Timed { answer: RefusedCredentials { upstream, name, .. }, .. }) = state.refusal.take() {
-            self.metrics.credentials_refused(upstream, false);
-            info!(%upstream, %name, "the stored credentials of the upstream are used again");
+        if let Some(Timed { answer: RefusedCredentials { upstream, label, .. }, .. }) = state.refusal.take() {
+            self.metrics.upstreams.credentials_refused(upstream, false);
+            info!(upstream = %label, "the stored credentials of the upstream are used again");
         }
     }
 
@@ -254,19 +282,19 @@ impl CredentialGuard {
             Some(refusal) => (refusal.validity * 2).min(LONGEST_PAUSE),
             None => FIRST_PAUSE,
         };
-        let Account { upstream, group, name, .. } = account.clone();
-        let refused = RefusedCredentials { upstream, group, name, status };
+        let Account { upstream, group, name, label, .. } = account.clone();
+        let refused = RefusedCredentials { upstream, group, name, label, status };
         // Several upstreams may have these credentials. The gauge names the last one, which `end_pause` resets.
         if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, validity: pause }) {
-            self.metrics.credentials_refused(earlier.answer.upstream, false);
+            self.metrics.upstreams.credentials_refused(earlier.answer.upstream, false);
         }
         attempts.allow(&mut state, 0);
         state.repositories = [None, None];
         warn!(
-            upstream = %account.upstream, name = %account.name, %status, next_sign_in = ?pause,
+            upstream = %account.label, %status, next_sign_in = ?pause,
             "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"
         );
-        self.metrics.credentials_refused(account.upstream, true);
+        self.metrics.upstreams.credentials_refused(account.upstream, true);
         // The receiver is dropped during shutdown.
         let _ = self.refusals.send(refused);
     }

@@ -29,6 +29,7 @@ impl World {
             upstream: UpstreamId(1),
             group: GroupId(1),
             name: "hub".to_owned(),
+            label: Arc::default(),
             saved_at: Timestamp(1),
         };
         Self { guard, clock, refusals, account, sign_ins: AtomicUsize::new(0) }

@@ -67,7 +67,7 @@ pub async fn get(
         (etag(&response.headers), header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse().ok()));
     let read = read_body(response, client.buffer(view), limits::MANIFEST_MAX_BYTES, "manifest");
     let bytes = tokio::time::timeout(deadline.remaining(), read).await.map_err(|_| deadline.over())??;
-    client.metrics.received(view.upstream.id, bytes.len() as u64);
+    client.metrics.upstreams.received(view.upstream.id, bytes.len() as u64);
     if manifest::is_signed_schema_1(&bytes) {
         return Err(UpstreamFault::Denied(Box::new(signed_schema_1())));
     }

@@ -26,6 +26,7 @@
 //! | [`credential_guard`] | how long the gateway waits after an upstream refused its password, so that no account is locked |
 //! | `body` | reads small responses up to a size limit; a stalled, truncated or compressed body is a fault |
 //! | [`circuit_breakers`] | which requests share a circuit breaker and a rate budget; what other gateways report about them |
+//! | `last_failure` | which faults commands show as the failure of an upstream, and for how long (pure) |
 //! | [`manifest_requests`] | requests for manifests: digest check, responses that are no manifest |
 //! | [`blob_requests`] | requests for blobs: resumed ranges, the size behind a redirect, blobs that are manifests |
 //! | [`listing`] | requests for tags and referrers: most tags, pages and bytes |
@@ -53,6 +54,7 @@ pub mod error;
 pub mod forbidden_address;
 mod headers;
 pub mod http_exchange;
+mod last_failure;
 mod link;
 pub mod listing;
 pub mod manifest_requests;

@@ -81,7 +81,7 @@ impl<'a> UpstreamRequest<'a> {
             Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
             Err(fault) => fault.exact_reason(),
         };
-        client.metrics.upstream_request(view.upstream.id, self.kind, outcome);
+        client.metrics.upstreams.request(view.upstream.id, self.kind, outcome);
         answer
     }
 

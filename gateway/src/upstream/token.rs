@@ -401,8 +401,13 @@ mod tests {
             created_at: Timestamp(1),
             updated_at: Timestamp(1),
         };
-        let view =
-            UpstreamView { guest: None, source: upstream.source(), upstream, sign_in: UpstreamCredentials::Anonymous };
+        let view = UpstreamView {
+            guest: None,
+            label: Arc::default(),
+            source: upstream.source(),
+            upstream,
+            sign_in: UpstreamCredentials::Anonymous,
+        };
         (tokens, requests, view)
     }
 

@@ -83,7 +83,7 @@ pub struct WarmUpProgress {
 pub enum WarmUpError {
     #[error("this {0}")]
     NoReference(#[from] ImageReferenceError),
-    #[error("it is pulled from registry {0}")]
+    #[error("its name has the prefix of another registry, virtual_registries/container/{0}")]
     OtherRegistry(RegistryId),
     #[error("no upstream of the registry serves {0}: add one, or mark a mirror of it with `--stands-for {0}`")]
     NoUpstream(Namespace),

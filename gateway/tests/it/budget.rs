@@ -79,7 +79,7 @@ async fn validity_is_extended_when_the_rate_budget_is_low() {
     assert_eq!(answer.header("age"), (VALIDITY * 3).as_secs().to_string());
     assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 0);
     for gauge in ["roadstead_upstream_rate_limit", "roadstead_upstream_rate_remaining"] {
-        assert!(world.counted(gauge, "upstream=\"1\"").await, "{gauge}");
+        assert!(world.counted(gauge, "group=\"default\",upstream=").await, "{gauge}");
     }
     // The window of that budget ends.
     world.clock.advance(Duration::from_secs(6 * 3600));

@@ -27,6 +27,7 @@ const LEVELS: &[&[&str]] = &[
     &["upstream", "metadata_cache", "startup_tasks"],
     &["auth", "known_repositories"],
     &["usage", "audit", "stored_objects"],
+    &["cluster_failures"],
     &["fleet", "credential_alerts", "expiry_watch", "refused_sign_ins", "api"],
     &["lease"],
     &["policy", "clock_check"],
@@ -72,6 +73,19 @@ fn modules_depend_on_lower_levels_only() {
                 used.chars().take_while(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == '_').collect();
             let down = used == module || level(&used) < level(module) || ALLOWED.contains(&(module, &used));
             assert!(down, "{} looks up at {used}", relative.display());
+        }
+    }
+}
+
+#[test]
+fn log_lines_name_upstreams_and_registries_by_their_labels() {
+    let mut found = Vec::new();
+    files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut found);
+    for file in found {
+        let text = std::fs::read_to_string(&file).unwrap();
+        for field in ["upstream = %", "registry = %"] {
+            let mut values = text.split(field).skip(1).filter_map(|rest| rest.split(',').next());
+            assert!(values.all(|value| value.ends_with("label")), "`{field}` in {}", file.display());
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::entry::{EntryRef, ObjectKey};
 use super::epoch::Revision;
 use super::lease::{GatewayId, SessionId};
-use super::registry::{GroupId, RegionId};
+use super::registry::{GroupId, RegionId, RegistryId};
 use super::time::{Timestamp, WrongClock};
 use super::upstream::SourceId;
 
@@ -51,6 +51,44 @@ pub struct Report {
     pub deleted_content: Vec<EntryRef>,
     /// What the clock of its machine shows. `None` from gateways of the previous version.
     pub time: Option<Timestamp>,
+    /// The pulls that failed in the last seconds.
+    pub failed_pulls: Vec<FailedPull>,
+}
+
+impl Report {
+    /// The report without the parts that [`Fleet`] has once for all gateways.
+    #[must_use]
+    pub fn of_member(&self) -> Self {
+        Self { circuits: Vec::new(), failed_pulls: Vec::new(), ..self.clone() }
+    }
+}
+
+/// Most failed pulls in a report, and in the response to it: about 25 KiB.
+pub const FAILED_PULLS_MAX: usize = 64;
+
+/// A request of a client that failed. The audit log shows it to other gateways only after a minute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailedPull {
+    pub registry: RegistryId,
+    pub repository: String,
+    /// The tag, or the digest of a manifest or blob.
+    pub reference: String,
+    pub at: Timestamp,
+    pub request_id: String,
+    pub gateway: String,
+    /// The HTTP status of the response.
+    pub status: u16,
+    /// The cause, as in the audit log.
+    pub error: Option<String>,
+}
+
+impl FailedPull {
+    /// The newest failed pulls of some reports.
+    pub fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Vec<Self> {
+        let mut all: Vec<&Self> = reports.flat_map(|report| &report.failed_pulls).collect();
+        all.sort_by_key(|pull| std::cmp::Reverse((pull.at, &pull.request_id)));
+        all.into_iter().take(FAILED_PULLS_MAX).cloned().collect()
+    }
 }
 
 /// The rate limits of a source for one group. They are kept by group, so that one group's pulls do not affect another's.
@@ -71,6 +109,27 @@ pub struct SourceStatus {
     pub signed_in: Option<Duration>,
     /// How long ago the source passed a connection test, or answered again after faults.
     pub recovered: Option<Duration>,
+    /// Set while the last request to the source has failed. It is only shown to people, and pauses nothing.
+    pub failure: Option<SourceFailure>,
+}
+
+/// The last request of a gateway to a source failed, or its last sign-in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceFailure {
+    pub gateway: String,
+    /// How long ago it failed.
+    pub age: Duration,
+    /// The text that a client gets. It names no address.
+    pub cause: String,
+    /// Whether the source refused the credentials. That applies to all groups that use them.
+    pub refuses_credentials: bool,
+}
+
+impl SourceFailure {
+    /// The failure to show of several: refused credentials, else the latest.
+    pub fn most_relevant(failures: impl IntoIterator<Item = Self>) -> Option<Self> {
+        failures.into_iter().min_by_key(|failure| (!failure.refuses_credentials, failure.age))
+    }
 }
 
 /// How long a sign-in or a recovery is reported: longer than a change of the raft leader takes.
@@ -79,14 +138,23 @@ const SUCCESS_REPORTED_FOR: Duration = Duration::from_secs(30);
 impl SourceStatus {
     /// A status with nothing to report.
     pub fn new(group: GroupId, source: SourceId) -> Self {
-        let (signed_in, recovered) = (None, None);
-        Self { group, source, counted: None, rate: None, blobs: None, manifests: None, signed_in, recovered }
+        Self {
+            group,
+            source,
+            counted: None,
+            rate: None,
+            blobs: None,
+            manifests: None,
+            signed_in: None,
+            recovered: None,
+            failure: None,
+        }
     }
 
     /// Whether there is anything to report.
     pub fn is_news(&self) -> bool {
         let has_success = self.signed_in.iter().chain(&self.recovered).any(|age| *age < SUCCESS_REPORTED_FOR);
-        has_success || self.rate.is_some() || self.blobs.is_some() || self.manifests.is_some()
+        has_success || self.rate.is_some() || self.blobs.is_some() || self.manifests.is_some() || self.failure.is_some()
     }
 }
 
@@ -128,7 +196,7 @@ pub struct FleetMember {
     pub registration: Registration,
     /// When the session was opened.
     pub opened_at: Timestamp,
-    /// Its last report, without the status of sources; `None` if this leader has not received one yet.
+    /// Its last report, without the status of sources and failed pulls; `None` if this leader has not received one yet.
     pub report: Option<Report>,
     /// How long ago the last report arrived.
     pub last_report_ago: Duration,
@@ -147,6 +215,8 @@ pub struct Fleet {
     pub wrong_clocks: Vec<WrongClock>,
     /// Whether the metadata has times that lie in the future.
     pub has_future_times: bool,
+    /// The newest failed pulls of all reports.
+    pub failed_pulls: Vec<FailedPull>,
 }
 
 /// Source status merged from several gateways: for each source and counted account, the latest reading and the longest pauses.
@@ -156,7 +226,8 @@ pub struct MergedSources(BTreeMap<(GroupId, SourceId, Option<String>), SourceSta
 impl MergedSources {
     /// Adds a status that was reported `ago`.
     pub fn add(&mut self, status: &SourceStatus, ago: Duration) {
-        let SourceStatus { group, source, counted, rate, blobs, manifests, signed_in, recovered } = status.clone();
+        let SourceStatus { group, source, counted, rate, blobs, manifests, signed_in, recovered, failure } =
+            status.clone();
         let rate = rate.map(|rate| RateReading { age: rate.age.saturating_add(ago), ..rate });
         let rate = rate.filter(|rate| rate.age < rate.window);
         let key = (group, source.clone(), counted.clone());
@@ -170,6 +241,8 @@ impl MergedSources {
         for (latest, age) in [(&mut merged.signed_in, signed_in), (&mut merged.recovered, recovered)] {
             *latest = age.map(|age| age.saturating_add(ago)).into_iter().chain(*latest).min();
         }
+        let failure = failure.map(|failure| SourceFailure { age: failure.age.saturating_add(ago), ..failure });
+        merged.failure = SourceFailure::most_relevant(merged.failure.take().into_iter().chain(failure));
         merged.blobs = merged.blobs.max(blobs.and_then(|pause| pause.after(ago)));
         merged.manifests = merged.manifests.max(manifests.and_then(|pause| pause.after(ago)));
     }

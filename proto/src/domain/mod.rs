@@ -15,6 +15,7 @@
 //! | `identity` | sign-in of CI jobs: identity providers, claim rules, GitLab project rules and which of those wins |
 //! | `image` | valid repository names, tags and references, with the error texts for invalid ones |
 //! | `image_reference` | images as people name them: hosts, pasted pull commands, when one word means `library/…` |
+//! | `label` | how logs, metrics and commands name an object, and when its group is added |
 //! | `lease` | lifetime of a session (3 s), interval of keep-alives (1 s), what a lease covers, its request and result |
 //! | `limits` | shared maximum sizes and counts, timeouts and defaults: tag validity, stale period, blob size, free space |
 //! | `media` | media types: which of them are manifests, and the `Accept` header for manifests |
@@ -53,6 +54,7 @@ pub mod fleet;
 pub mod identity;
 pub mod image;
 pub mod image_reference;
+pub mod label;
 pub mod lease;
 pub mod limits;
 pub mod media;

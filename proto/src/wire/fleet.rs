@@ -7,9 +7,11 @@ use super::fields::{credential_from, entry_from, entry_to, millis, required};
 use super::object;
 use super::pb::meta::v1 as pb;
 use crate::domain::epoch::Revision;
-use crate::domain::fleet::{Fleet, FleetMember, RateReading, Registration, Report, RetryAfter, SourceStatus};
+use crate::domain::fleet::{
+    FailedPull, Fleet, FleetMember, RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus,
+};
 use crate::domain::lease::{GatewayId, SessionId};
-use crate::domain::registry::GroupId;
+use crate::domain::registry::{GroupId, RegistryId};
 use crate::domain::time::{Timestamp, WrongClock};
 use crate::domain::upstream::{Base, SourceId};
 
@@ -20,6 +22,35 @@ fn pause_to(pause: RetryAfter) -> pb::RetryAfter {
 fn pause_from(m: pb::RetryAfter) -> Result<RetryAfter, DecodeError> {
     let status = u16::try_from(m.status).map_err(|_| DecodeError::field("Wait", "status"))?;
     Ok(RetryAfter { left: Duration::from_millis(m.left_ms), status })
+}
+
+fn failed_pull_to(pull: &FailedPull) -> pb::FailedPull {
+    let FailedPull { registry, repository, reference, at, request_id, gateway, status, error } = pull.clone();
+    pb::FailedPull {
+        registry: registry.0,
+        repository,
+        reference,
+        at: at.0,
+        request_id,
+        gateway,
+        status: status.into(),
+        error,
+    }
+}
+
+fn failed_pull_from(m: pb::FailedPull) -> Result<FailedPull, DecodeError> {
+    let pb::FailedPull { registry, repository, reference, at, request_id, gateway, status, error } = m;
+    let status = u16::try_from(status).map_err(|_| DecodeError::field("FailedPull", "status"))?;
+    Ok(FailedPull {
+        registry: RegistryId(registry),
+        repository,
+        reference,
+        at: Timestamp(at),
+        request_id,
+        gateway,
+        status,
+        error,
+    })
 }
 
 impl Record for SourceStatus {
@@ -41,6 +72,12 @@ impl Record for SourceStatus {
             group: self.group.0,
             signed_in_ms: self.signed_in.map(millis),
             recovered_ms: self.recovered.map(millis),
+            failure: self.failure.clone().map(|failure| pb::SourceFailure {
+                gateway: failure.gateway,
+                age_ms: millis(failure.age),
+                cause: failure.cause,
+                refuses_credentials: failure.refuses_credentials,
+            }),
         }
     }
 
@@ -60,6 +97,12 @@ impl Record for SourceStatus {
             manifests: m.manifests.map(pause_from).transpose()?,
             signed_in: m.signed_in_ms.map(Duration::from_millis),
             recovered: m.recovered_ms.map(Duration::from_millis),
+            failure: m.failure.map(|failure| SourceFailure {
+                gateway: failure.gateway,
+                age: Duration::from_millis(failure.age_ms),
+                cause: failure.cause,
+                refuses_credentials: failure.refuses_credentials,
+            }),
         })
     }
 }
@@ -78,6 +121,7 @@ impl Record for Report {
             certificate_expires_at: self.certificate_expires_at.map(|at| at.0),
             deleted_content: self.deleted_content.iter().map(entry_to).collect(),
             time: self.time.map(|at| at.0),
+            failed_pulls: self.failed_pulls.iter().map(failed_pull_to).collect(),
         }
     }
 
@@ -93,6 +137,7 @@ impl Record for Report {
             certificate_expires_at: m.certificate_expires_at.map(Timestamp),
             deleted_content: m.deleted_content.into_iter().map(Some).map(entry_from).collect::<Result<_, _>>()?,
             time: m.time.map(Timestamp),
+            failed_pulls: m.failed_pulls.into_iter().map(failed_pull_from).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -139,6 +184,7 @@ impl Record for Fleet {
             gateways: self.gateways.iter().map(Record::to_message).collect(),
             circuits: self.circuits.iter().map(Record::to_message).collect(),
             time: self.time.map(|at| at.0),
+            failed_pulls: self.failed_pulls.iter().map(failed_pull_to).collect(),
             wrong_clocks: self.wrong_clocks.iter().map(clock).collect(),
             has_future_times: self.has_future_times,
         }
@@ -150,6 +196,7 @@ impl Record for Fleet {
             gateways: m.gateways.into_iter().map(FleetMember::from_message).collect::<Result<_, _>>()?,
             circuits: m.circuits.into_iter().map(SourceStatus::from_message).collect::<Result<_, _>>()?,
             time: m.time.map(Timestamp),
+            failed_pulls: m.failed_pulls.into_iter().map(failed_pull_from).collect::<Result<_, _>>()?,
             wrong_clocks: m.wrong_clocks.into_iter().map(clock).collect(),
             has_future_times: m.has_future_times,
         })

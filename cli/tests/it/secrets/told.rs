@@ -163,7 +163,8 @@ impl<'a> ApiSession<'a> {
         assert!(paths.len() > 20, "{paths:?}");
         let query = format!("registry_id={}&image={REPOSITORY}:{TAG}", objects[1].1);
         for path in paths {
-            let path = if path.ends_with("/explain") { format!("{path}?{query}") } else { path };
+            let path =
+                if path.ends_with("/explain") || path.ends_with("/pulled") { format!("{path}?{query}") } else { path };
             let (status, answer) = self.call(Method::GET, &path, Value::Null).await;
             assert_eq!(status, 200, "{path}: {answer}");
         }

@@ -12,6 +12,7 @@ from .answers import (
     Explanation,
     Group,
     LoginToken,
+    Pulled,
     RegistrySettings,
     RegistryUpstream,
     Rule,
@@ -240,6 +241,11 @@ class Additions:
         """
         query: Query = {"registry_id": registry_id, "image": image}
         return cast(Explanation, self._transport.json("GET", "/api/v1/explain", query=query))
+
+    def pulled(self, registry_id: int, image: str, *, since_ms: Optional[int] = None) -> Pulled:
+        """Returns whether the registry has served the image's repository since `since_ms`, the `now_ms` of an earlier result."""
+        query: Query = {"registry_id": registry_id, "image": image, "since_ms": since_ms}
+        return cast(Pulled, self._transport.json("GET", "/api/v1/pulled", query=query))
 
     def storage(self, *, group_id: Optional[GroupId] = None, group_by: Optional[str] = None) -> Storage:
         """Returns the space that stored images take, the largest first.

@@ -162,6 +162,7 @@ class UpstreamSettings(UpstreamDetails):
     owns: List[str]
     ca: Optional[str]
     stands_for: Optional[str]
+    failure: Optional[Dict[str, Any]]
 
 
 class Token(TypedDict):
@@ -216,10 +217,20 @@ class Explanation(TypedDict):
     answered_by: Optional[int]
     asked_first: Optional[int]
     stored: bool
+    stored_elsewhere: bool
+    stored_images: List[Dict[str, Any]]
     upstreams: List[Dict[str, Any]]
     needs_token: bool
     who_may_pull: Optional[List[Dict[str, Any]]]
     last_failure: Optional[Dict[str, Any]]
+
+
+class Pulled(TypedDict):
+    """Whether a registry has served an image. Requests to other gateways appear up to `delay_seconds` later."""
+
+    pulled: bool
+    now_ms: int
+    delay_seconds: int
 
 
 class Storage(TypedDict):

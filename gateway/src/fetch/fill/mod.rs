@@ -297,7 +297,7 @@ impl Fill {
     pub(super) fn fail(&self, failure: FillError) {
         // The prefetcher logs a failed prefetch.
         if !self.priority.is_prefetch() {
-            warn!(digest = %self.digest(), upstream = %self.target.view.upstream.id, failure = failure.detail(), "a download failed");
+            warn!(digest = %self.digest(), upstream = %self.target.view.label, failure = failure.detail(), "a download failed");
         }
         self.enter(FillState::Failed(failure));
     }

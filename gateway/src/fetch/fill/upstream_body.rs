@@ -126,7 +126,7 @@ impl UpstreamDownload<'_> {
                 None => break,
             };
             if body.is_from_upstream {
-                self.client.metrics().received(self.fill.target().view.upstream.id, piece.len() as u64);
+                self.client.metrics().upstreams.received(self.fill.target().view.upstream.id, piece.len() as u64);
             }
             let repeated = skip.min(piece.len() as u64);
             skip -= repeated;

@@ -149,7 +149,7 @@ impl Prefetcher {
             let prefetcher = Arc::clone(self);
             self.tasks.spawn(async move {
                 let outcome = prefetcher.run(&queued).await;
-                debug!(digest = %queued.blob.digest, upstream = %queued.view.upstream.id, outcome, "prefetch");
+                debug!(digest = %queued.blob.digest, upstream = %queued.view.label, outcome, "prefetch");
                 prefetcher.count(outcome);
                 drop(place);
             });
@@ -223,7 +223,7 @@ impl Prefetcher {
             // The lease holder stores the blob for all gateways.
             FillState::Failed(FillError::Elsewhere) => "elsewhere",
             FillState::Failed(failure) => {
-                debug!(digest = %blob.digest, upstream = %view.upstream.id, failure = failure.detail(), "a prefetch failed");
+                debug!(digest = %blob.digest, upstream = %view.label, failure = failure.detail(), "a prefetch failed");
                 if matches!(failure, FillError::Spool(_)) {
                     self.avoid(PrefetchPause::Keeping(view.pulling_group()), PREFETCH_STORE_PAUSE);
                 }

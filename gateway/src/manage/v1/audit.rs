@@ -134,13 +134,7 @@ async fn list(call: Call, query: AuditQuery) -> Result<Reply, ApiError> {
         .audit_reader
         .read(call.caller.group, &read::AuditSearch { from, to, filter, skip, take: size })
         .await;
-    let found = found.map_err(|error| match error {
-        ReadError::Busy => ApiError::Busy,
-        error => {
-            warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
-            ApiError::Audit
-        }
-    })?;
+    let found = found.map_err(read_error)?;
     let extent = ListExtent { has_next: found.has_next, total: None };
     let reply = call.paged(page, &found.records, extent)?;
     let mut headers = HeaderMap::new();
@@ -231,6 +225,16 @@ async fn answered(call: &Call, question: &query::UsageQuery) -> Result<UsagePage
             meta.daily_usage(question, Consistency::Local).await
         }
         answer => answer,
+    }
+}
+
+pub(super) fn read_error(error: ReadError) -> ApiError {
+    match error {
+        ReadError::Busy => ApiError::Busy,
+        error => {
+            warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
+            ApiError::Audit
+        }
     }
 }
 

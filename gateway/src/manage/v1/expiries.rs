@@ -25,7 +25,9 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
         // Clients receive this chain anyway. The names of other files contain hosts of other groups.
         Expiring::File(name) => name == "server",
         Expiring::UpstreamCa { group, .. } => caller.can_see(*group),
-        Expiring::Token { name, group } => caller.token().is_some_and(|own| own.name == *name && own.group == *group),
+        Expiring::Token { name, group, .. } => {
+            caller.token().is_some_and(|own| own.name == *name && own.group == *group)
+        }
     };
     let mut all = [call.manage.expiries.files(), expiry_watch::tokens(&snapshot)].concat();
     all.retain(|(expiring, _)| is_visible(expiring));

@@ -2,30 +2,24 @@
 //! and who may pull it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use roadstead_proto::domain::daily::Day;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{ContentAccess, Freshness, TagEntry};
-use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::{Reference, RepositoryName};
 use roadstead_proto::domain::image_reference::ImageReference;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::query::{Consistency, ContentQuery, ContentView, Grouping, UsageQuery};
-use roadstead_proto::domain::registry::{Registry, UpstreamId};
+use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::rule;
-use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::Upstream;
 
 use super::pullers::who_may_pull;
-use crate::api::{
-    self, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Rule, Time, UNKNOWN_NAMESPACE,
-    Verdict,
-};
-use crate::audit;
-use crate::audit::read::{AuditFilter, AuditSearch};
-use crate::audit::record::{PullLine, RecordBody};
+use super::recent_pulls::last_failure;
+use super::stored_images::{self, ImageContent};
+use super::upstreams::failure;
+use crate::api::{self, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, Rule, Time, UNKNOWN_NAMESPACE, Verdict};
 use crate::auth::Principal;
 use crate::manage::endpoint::Endpoint;
 use crate::manage::error::ApiError;
@@ -62,10 +56,22 @@ struct Findings<'a> {
     permit: Result<Permit, Arc<Denial>>,
     /// Empty for a digest.
     foreseen: PullForecast,
-    /// The upstreams that have delivered the tag, with their epochs at that time.
-    tagged: Vec<(UpstreamId, Epoch)>,
+    hidden: Vec<UpstreamId>,
+    /// The upstreams that have delivered the tag.
+    tagged: Vec<(UpstreamId, TagCopy)>,
     digest: Option<Digest>,
     content: ContentView,
+    image: ImageContent,
+}
+
+/// What is left of a tag that an upstream has delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TagCopy {
+    Cached(Digest),
+    /// Only the tag, without its manifest.
+    Evicted,
+    /// The tag is of an earlier epoch.
+    Reserved,
 }
 
 async fn explain(call: Call, ExplanationQuery { registry_id, image }: ExplanationQuery) -> Result<Reply, ApiError> {
@@ -77,27 +83,34 @@ async fn explain(call: Call, ExplanationQuery { registry_id, image }: Explanatio
     call.manage.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.manage.snapshots.current();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
-    let (repository, explained) = explain_name(&call, &snapshot, view, &named, &reference).await?;
+    let (repository, explained, digests) = explain_name(&call, &snapshot, view, &named, &reference).await?;
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
-    let last_failure = if may_see { last_failure(&call, &registry, &repository, &reference).await } else { None };
-    let body = Explanation {
+    let digests = digests.iter().map(Digest::to_string);
+    let references: Vec<String> = digests.chain([reference.to_string()]).collect();
+    let last_failure = if may_see { last_failure(&call, registry.id, &repository, &references).await } else { None };
+    let mut body = Explanation {
         image,
         needs_token: !policy::is_open(&registry, call.manage.anonymous_pull.is_possible()),
         who_may_pull: may_see.then(|| who_may_pull(&call, &configuration, registry.group)),
         last_failure,
         ..explained
     };
+    let failing = call.manage.failures.sources();
+    for explained in &mut body.upstreams {
+        let upstream = view.upstream(UpstreamId(explained.id));
+        explained.failure = upstream.and_then(|view| failure(&call, &configuration, &failing, &view.upstream));
+    }
     Reply::json(&body)
 }
 
-/// Explains the first meaning of a name that is cached, else its first meaning.
+/// Explains the first meaning of a name that is cached, else its first meaning. Also returns the digests of the image's parts.
 async fn explain_name(
     call: &Call,
     snapshot: &Snapshot,
     view: &RegistryView,
     image: &ImageReference,
     reference: &Reference,
-) -> Result<(RepositoryName, Explanation), ApiError> {
+) -> Result<(RepositoryName, Explanation, Vec<Digest>), ApiError> {
     let asker = Principal::Authenticated(call.caller.clone());
     let mut first = None;
     for target in PullTarget::of_image(view, image, reference.tag()) {
@@ -114,49 +127,19 @@ async fn explain_name(
         };
         // A name with a host concerns only the upstream that serves the host.
         let asked = named.map(|named| permit.as_ref().map_or(&**named, Permit::registry)).unwrap_or(view);
-        let explained = find(call, asked, &repository, reference, permit.clone()).await?.explained(call);
+        let findings = find(call, asked, &repository, reference, permit.clone()).await?;
+        let explained = findings.explained(call);
+        let digests = findings.image.digests;
         if explained.answered_by.is_some() {
-            return Ok((repository, explained));
+            return Ok((repository, explained, digests));
         }
-        first.get_or_insert((repository, explained));
+        first.get_or_insert((repository, explained, digests));
     }
     first.ok_or(ApiError::NotFound)
 }
 
-/// How far back to search for a failed pull, and how long the search may take while the client waits.
-const FAILURES_OF: Duration = Duration::from_secs(24 * 3600);
-const LOOK_FOR: Duration = Duration::from_secs(2);
 /// For how many days a group sees what is cached of an image that it pulled through an upstream of another group.
 const OWN_PULLS_OF_DAYS: u32 = 30;
-
-async fn last_failure(
-    call: &Call,
-    registry: &Registry,
-    repository: &RepositoryName,
-    reference: &Reference,
-) -> Option<FailedPull> {
-    let between = if reference.digest().is_some() { '@' } else { ':' };
-    let filter = AuditFilter {
-        kind: Some(audit::read::RecordKind::Pull),
-        registry: Some(registry.id.0),
-        image: format!("{repository}{between}{reference}").parse().ok(),
-        failed: true,
-        ..AuditFilter::default()
-    };
-    filter.image.as_ref()?;
-    let now = call.manage.clock.now();
-    // Records of several images match too, and say nothing about this one.
-    let query = AuditSearch { from: now.before(FAILURES_OF), to: Timestamp(now.0 + 1), filter, skip: 0, take: 100 };
-    let read = call.manage.audit_reader.read(call.caller.group, &query);
-    let found = tokio::time::timeout(LOOK_FOR, read).await.ok()?.ok()?;
-    found.records.into_iter().find_map(|record| match record.body {
-        RecordBody::Pull(PullLine { image, status, error, .. }) if image == repository.as_str() => {
-            let (at, request_id, gateway) = (record.at, record.request_id, record.gateway);
-            Some(FailedPull { at, request_id, gateway, status, error })
-        }
-        _ => None,
-    })
-}
 
 /// The upstreams of other groups from which the caller's group has not pulled the image in the last days. What is cached of them
 /// would show which images the other groups use.
@@ -207,6 +190,14 @@ async fn find<'a>(
 ) -> Result<Findings<'a>, ApiError> {
     let meta = &call.manage.meta;
     let hidden = hidden_upstreams(call, registry, repository, reference).await?;
+    let content_of = async |digest, upstreams| {
+        let query =
+            ContentQuery { upstreams, repository: repository.clone(), digest, region: call.manage.region.clone() };
+        meta.content(&query, Consistency::Local).await
+    };
+    let shown = |views: &[Arc<UpstreamView>]| -> Vec<_> {
+        views.iter().filter(|view| !hidden.contains(&view.upstream.id)).cloned().collect()
+    };
     let (mut foreseen, mut tagged) = (PullForecast::default(), Vec::new());
     if let Reference::Tag(tag) = reference {
         if let Ok(permit) = &permit {
@@ -218,28 +209,51 @@ async fn find<'a>(
                 foreseen.asks = allowed.find(|upstream| hidden.contains(upstream) || foreseen.asks == Some(*upstream));
             }
         }
-        let shown = registry.upstreams.iter().filter(|view| !hidden.contains(&view.upstream.id));
-        for upstream in shown.map(|view| &view.upstream) {
-            let entry = meta.tag_entry(upstream.id, repository, tag, Consistency::Local).await?;
-            tagged.extend(entry.map(|entry| (upstream.id, entry.upstream_epoch)));
+        for view in shown(&registry.upstreams) {
+            let id = view.upstream.id;
+            let Some(entry) = meta.tag_entry(id, repository, tag, Consistency::Local).await? else { continue };
+            let content = content_of(entry.digest, vec![id]).await?;
+            let is_stored = is_in_a_region(&content) && content.upstreams.iter().any(|at| at.access.is_some());
+            // A manifest that is not stored yet is served from memory.
+            let is_served = matches!(foreseen.copy, Some((Freshness::Fresh | Freshness::Stale, by, _)) if by == id);
+            let copy = if entry.upstream_epoch != view.upstream.epoch {
+                TagCopy::Reserved
+            } else if is_stored || is_served {
+                TagCopy::Cached(entry.digest)
+            } else {
+                TagCopy::Evicted
+            };
+            tagged.push((id, copy));
         }
+        foreseen.copy.take_if(|(_, upstream, _)| tagged.contains(&(*upstream, TagCopy::Evicted)));
         foreseen.not_here.retain(|upstream| !hidden.contains(upstream));
     }
+    // A copy is stored although a pull asks a higher upstream first.
+    let first_cached = tagged.iter().find_map(|(upstream, copy)| match copy {
+        TagCopy::Cached(digest) if permit.as_ref().is_ok_and(|permit| permit.allows(*upstream)) => Some(*digest),
+        _ => None,
+    });
     let digest = match reference {
         Reference::Digest(digest) => Some(*digest),
-        Reference::Tag(_) => foreseen.copy.as_ref().map(|(_, _, entry)| entry.digest),
+        Reference::Tag(_) => foreseen.copy.as_ref().map(|(_, _, entry)| entry.digest).or(first_cached),
     };
     let content = match digest {
         Some(digest) => {
-            let upstreams = registry.upstreams.iter().map(|view| view.upstream.id);
-            let upstreams = upstreams.filter(|upstream| !hidden.contains(upstream)).collect();
-            let region = call.manage.region.clone();
-            let query = ContentQuery { upstreams, repository: repository.clone(), digest, region };
-            meta.content(&query, Consistency::Local).await?
+            content_of(digest, shown(&registry.upstreams).iter().map(|view| view.upstream.id).collect()).await?
         }
         None => ContentView::default(),
     };
-    Ok(Findings { registry, repository, reference, permit, foreseen, tagged, digest, content })
+    let image = match (&permit, digest) {
+        (Ok(permit), Some(digest)) => {
+            stored_images::look_up(call, permit, &shown(&permit.registry().upstreams), digest).await?
+        }
+        _ => ImageContent::default(),
+    };
+    Ok(Findings { registry, repository, reference, permit, foreseen, hidden, tagged, digest, content, image })
+}
+
+fn is_in_a_region(content: &ContentView) -> bool {
+    content.location.is_some() || !content.elsewhere.is_empty()
 }
 
 impl Findings<'_> {
@@ -255,10 +269,10 @@ impl Findings<'_> {
         with_access.find_map(|at| Some((at.upstream, at.access.as_ref()?)))
     }
 
-    /// The caller fills in `image`, `needs_token`, `who_may_pull` and `last_failure`.
+    /// The caller fills in `image`, `needs_token`, `who_may_pull` and the failures.
     fn explained(&self, call: &Call) -> Explanation {
         let access = self.access();
-        let is_here = self.content.location.is_some() || !self.content.elsewhere.is_empty();
+        let is_here = is_in_a_region(&self.content);
         let first = || self.allowed().first().map(|view| view.upstream.id);
         let (freshness, answered_by, asked_first) = match (self.reference, &self.foreseen.copy) {
             // The content of a digest never changes, so a stored copy is always fresh.
@@ -290,6 +304,8 @@ impl Findings<'_> {
             answered_by: answered_by.map(|id| id.0),
             asked_first: asked_first.map(|id| id.0),
             stored: self.content.location.is_some() && access.is_some(),
+            stored_elsewhere: !self.content.elsewhere.is_empty() && access.is_some(),
+            stored_images: self.image.images.clone(),
             upstreams: (1..).zip(&self.registry.upstreams).map(|(at, view)| self.upstream(at, view)).collect(),
             needs_token: true,
             who_may_pull: None,
@@ -306,11 +322,12 @@ impl Findings<'_> {
     }
 
     fn upstream(&self, position: usize, view: &UpstreamView) -> ExplainedUpstream {
-        let Upstream { id, settings, epoch, .. } = &view.upstream;
+        let Upstream { id, settings, .. } = &view.upstream;
         let verdict = rule::decide_on_tag(&settings.rules, self.repository, self.reference.tag());
         let rule =
             |at: usize| Some(DecidingRule { index: at + 1, rule: Rule::from(settings.rules.as_slice().get(at)?) });
         let has_access = self.content.upstreams.iter().any(|at| at.upstream == *id && at.access.is_some());
+        let copy = self.tagged.iter().find(|(upstream, _)| upstream == id).map(|(_, copy)| *copy);
         ExplainedUpstream {
             id: id.0,
             name: settings.name.clone(),
@@ -322,8 +339,11 @@ impl Findings<'_> {
                 _ => Verdict::NotOwner,
             },
             rule: verdict.rule.and_then(rule),
-            cached: self.tagged.contains(&(*id, *epoch)) || has_access,
-            reserved: self.tagged.iter().any(|(upstream, then)| upstream == id && then != epoch),
+            cached: matches!(copy, Some(TagCopy::Cached(_))) || (has_access && is_in_a_region(&self.content)),
+            reserved: copy == Some(TagCopy::Reserved),
+            evicted: copy == Some(TagCopy::Evicted),
+            hidden: self.hidden.contains(id),
+            failure: None,
             not_here: self.foreseen.not_here.contains(id),
         }
     }

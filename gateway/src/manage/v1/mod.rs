@@ -12,7 +12,9 @@
 //! | `expiries` | certificates and tokens that expire, and which of them a caller sees (E1) |
 //! | `signing_keys` | adds and retires the keys that sign short-lived tokens; which one signs (K1 to K3) |
 //! | `secrets` | which keys encrypt the stored secrets; encrypts them again after a key change (S1, S2) |
-//! | `explain` | where an image would come from, whether its copy is fresh, and its last failed pull (X1) |
+//! | `explain` | where an image would come from, and whether its copy is fresh (X1) |
+//! | `stored_images` | how much of an image is stored, as X1 shows it |
+//! | `recent_pulls` | the last failed pull of an image, as X1 shows it; whether a registry has just served an image (X2) |
 //! | `pullers` | who may pull from a group's registries, as X1 lists it |
 //! | `storage` | the space that images take, by group, registry, upstream or image; what counts as shared; what a cleanup would free (ST1, ST4) |
 //! | `maintenance` | deletes what nothing refers to; verifies and repairs stored objects (ST2, ST3) |
@@ -36,11 +38,13 @@ mod groups;
 mod identity_providers;
 mod maintenance;
 mod pullers;
+mod recent_pulls;
 mod registries;
 mod rules;
 mod secrets;
 mod signing_keys;
 mod storage;
+mod stored_images;
 mod tokens;
 mod upstreams;
 mod warm_up;
@@ -70,6 +74,7 @@ pub(super) fn routes() -> Vec<Route> {
         claim_rules::routes(),
         gitlab::routes(),
         explain::routes(),
+        recent_pulls::routes(),
         storage::routes(),
         maintenance::routes(),
         warm_up::routes(),

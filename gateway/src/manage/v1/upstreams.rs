@@ -3,11 +3,13 @@
 use std::collections::HashSet;
 
 use roadstead_proto::domain::configuration::Configuration;
+use roadstead_proto::domain::fleet::SourceFailure;
 use roadstead_proto::domain::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::domain::upstream::Upstream;
 
 use super::listed_group;
-use crate::api::{FullUpstream, FullUpstreamFields, GroupQuery, UpstreamPosition};
+use crate::api::{FullUpstream, FullUpstreamFields, GroupQuery, UpstreamFailure, UpstreamPosition};
+use crate::cluster_failures::FailingSources;
 use crate::manage::endpoint::Endpoint;
 use crate::manage::error::ApiError;
 use crate::manage::reply::Reply;
@@ -50,7 +52,8 @@ async fn list(call: Call, query: GroupQuery) -> Result<Reply, ApiError> {
     let matches =
         |upstream: &&Upstream| group.is_none_or(|group| upstream.group == group || used.contains(&upstream.id));
     let upstreams = configuration.upstreams.iter().filter(matches);
-    call.page_of(upstreams, |upstream| shown(&call, &configuration, upstream))
+    let failing = call.manage.failures.sources();
+    call.page_of(upstreams, |upstream| shown(&call, &configuration, &failing, upstream))
 }
 
 /// The upstreams that the registries of a group use. They may belong to other groups.
@@ -61,8 +64,9 @@ pub(super) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<
 }
 
 /// The settings of an upstream. Other groups see neither its user name nor the registries of its group.
-fn shown(call: &Call, configuration: &Configuration, upstream: &Upstream) -> FullUpstream {
+fn shown(call: &Call, configuration: &Configuration, failing: &FailingSources, upstream: &Upstream) -> FullUpstream {
     let mut shown = FullUpstream::new(configuration, upstream);
+    shown.failure = failure(call, configuration, failing, upstream);
     shown.common = call.shown_upstream(upstream);
     let is_visible = |position: &UpstreamPosition| {
         let registry = configuration.registries.iter().find(|registry| registry.id.0 == position.registry_id);
@@ -74,25 +78,42 @@ fn shown(call: &Call, configuration: &Configuration, upstream: &Upstream) -> Ful
     shown
 }
 
+fn reply(call: &Call, configuration: &Configuration, upstream: &Upstream) -> Result<Reply, ApiError> {
+    Reply::json(&shown(call, configuration, &call.manage.failures.sources(), upstream))
+}
+
+/// The failure of an upstream, in the requests of the groups that use it and that the caller may see.
+pub(super) fn failure(
+    call: &Call,
+    configuration: &Configuration,
+    failing: &FailingSources,
+    upstream: &Upstream,
+) -> Option<UpstreamFailure> {
+    let uses_it = |group| group == upstream.group || used_by(configuration, group).contains(&upstream.id);
+    let SourceFailure { gateway, age, cause, refuses_credentials } =
+        failing.of(&upstream.source(), |group| call.caller.can_see(group) && uses_it(group))?;
+    Some(UpstreamFailure { at: call.manage.clock.now().before(age).into(), gateway, cause, refuses_credentials })
+}
+
 async fn show(call: Call) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let id = UpstreamId(call.id());
     match configuration.upstreams.iter().find(|upstream| upstream.id == id) {
         Some(upstream) if used_by(&configuration, call.caller.group).contains(&id) => {
-            Reply::json(&shown(&call, &configuration, upstream))
+            reply(&call, &configuration, upstream)
         }
-        _ => Reply::json(&FullUpstream::new(&configuration, &call.upstream(&configuration, call.id())?)),
+        _ => reply(&call, &configuration, &call.upstream(&configuration, call.id())?),
     }
 }
 
 /// Changes the address and the rules together, so that a new address is never used with the old rules.
 async fn update(call: Call, fields: FullUpstreamFields) -> Result<Reply, ApiError> {
     let (upstream, configuration) = update_upstream(&call, fields).await?;
-    Reply::json(&FullUpstream::new(&configuration, &upstream))
+    reply(&call, &configuration, &upstream)
 }
 
 /// Creates the upstream with its rules, so that it never serves an image that they deny.
 async fn create(call: Call, fields: FullUpstreamFields) -> Result<Reply, ApiError> {
     let (upstream, configuration) = create_upstream(&call, fields).await?;
-    Reply::json(&FullUpstream::new(&configuration, &upstream))
+    reply(&call, &configuration, &upstream)
 }

@@ -172,7 +172,7 @@ impl ManagementWorld {
             }
             "G1" | "W1" | "E1" => Case::new(About::Everyone, plain, None),
             "T4" => Case::new(About::Everyone, plain, Some(json!({}))),
-            "X1" => {
+            "X1" | "X2" => {
                 let path = format!("{plain}?registry_id={registry}&image=library/alpine:3.20");
                 Case::new(About::Group, path, None)
             }

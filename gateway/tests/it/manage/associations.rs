@@ -81,7 +81,7 @@ async fn an_admin_shares_an_upstream_with_another_group() {
     assert_eq!(one["registry_upstreams"].as_array().unwrap().len(), 1, "those of its own group");
     assert_eq!(other.get("/api/v1/groups").await.each("path"), [json!("default"), json!("other")]);
     let open = other.patch("/api/v1/registries/2", json!({ "anonymous_pull": true })).await;
-    let opens = "lets clients without a token pull every image of upstream 1, which belongs to another group, with the password \
+    let opens = "lets clients without a token pull every image of upstream `default/first`, which belongs to another group, with the password \
                  that is stored for it; an admin can allow that with open_shared_upstreams";
     open.refused("anonymous_pull", opens);
     let confirmed = json!({ "anonymous_pull": true, "open_shared_upstreams": true });

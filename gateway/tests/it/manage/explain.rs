@@ -13,7 +13,7 @@ use roadstead_proto::meta::MetaStore as _;
 use serde_json::json;
 
 use super::{ManagementWorld, v4};
-use crate::world::{World, eventually, manifest};
+use crate::world::{World, blob, eventually, manifest};
 
 fn path(image: &str) -> String {
     format!("/api/v1/explain?registry_id=1&image={image}")
@@ -125,6 +125,7 @@ async fn the_explanation_matches_the_next_pull() {
     let explained = office.reader().get(&path("team/app:1")).await.body;
     assert_eq!((&explained["freshness"], &explained["asked_first"]), (&json!("absent"), &json!(1)), "{explained}");
     assert_eq!(explained["upstreams"][1]["cached"], json!(true));
+    assert_eq!((&explained["stored"], &explained["digest"]), (&json!(true), &json!(image.digest())));
     let requests = office.world.upstreams[0].counters().total();
     assert_eq!(office.world.get(&manifest("team/app", "1")).await.digest(), image.digest());
     assert!(office.world.upstreams[0].counters().total() > requests, "it was asked");
@@ -173,6 +174,8 @@ async fn pulls_of_another_group_through_a_shared_upstream_stay_unknown() {
         [&body["freshness"], &body["digest"], &body["asked_first"], &body["upstreams"][0]["cached"]].map(Clone::clone)
     };
     assert_eq!(explained().await, [json!("absent"), json!(null), json!(2), json!(false)]);
+    let body = office.other_maintainer().get("/api/v1/explain?registry_id=2&image=team/app:1").await.body;
+    assert_eq!((&body["upstreams"][0]["hidden"], &body["stored_images"]), (&json!(true), &json!([])));
 
     let of = PullSubject {
         upstream: UpstreamId(2),
@@ -195,4 +198,25 @@ async fn the_first_upstream_to_ask_does_not_show_the_pulls_of_another_group() {
     assert_eq!(office.world.get(&manifest("team/app", "1")).await.status, 200);
     let explained = office.other_maintainer().get("/api/v1/explain?registry_id=2&image=team/app:1").await.body;
     assert_eq!(explained["asked_first"], 1);
+}
+
+#[tokio::test]
+async fn the_explanation_follows_the_layers_into_the_store_and_out_of_it() {
+    let (office, image) = office().await;
+    let explained = async || office.reader().get(&path("team/app:1")).await.body;
+    let stored_blobs = |count: u64| json!([{ "platform": null, "blobs": 2, "stored_blobs": count }]);
+    office.world.get(&manifest("team/app", "1")).await;
+    eventually("only the manifest is stored", async || explained().await["stored_images"] == stored_blobs(0)).await;
+    for content in image.blobs() {
+        assert_eq!(office.world.get(&blob("team/app", content.digest())).await.status, 200);
+    }
+    eventually("the blobs are stored", async || explained().await["stored_images"] == stored_blobs(2)).await;
+
+    later(&office, 1).await;
+    assert_eq!(office.admin().post("/api/v1/storage/gc", json!({ "keep_bytes": 0 })).await.status, 200);
+    eventually("the image is evicted", async || explained().await["upstreams"][1]["evicted"] == true).await;
+    let evicted = explained().await;
+    let facts =
+        [&evicted["freshness"], &evicted["answered_by"], &evicted["stored"], &evicted["upstreams"][1]["cached"]];
+    assert_eq!(facts, [&json!("absent"), &json!(null), &json!(false), &json!(false)]);
 }

@@ -8,6 +8,7 @@ mod concurrent_changes;
 mod connection;
 mod entries;
 mod explain;
+mod failures;
 mod identity;
 mod keys;
 mod openapi;

@@ -82,7 +82,7 @@ async fn the_days_until_a_token_expires_are_reported_until_it_is_revoked() {
     let created = create("ci", 90 * DAY).await;
     office.world.clock.advance(Duration::from_secs(70 * DAY));
     let has_metric = async |part| office.world.counted("roadstead_token_days_left", part).await;
-    eventually("the metric follows the clock", async || has_metric(r#"{group="1",token="ci"} 20"#).await).await;
+    eventually("the metric follows the clock", async || has_metric(r#"{group="default",token="ci"} 20"#).await).await;
     let owner = office.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
     for (client, days) in [(office.admin(), vec![json!(20)]), (owner, vec![json!(20)]), (office.maintainer(), vec![])] {
         assert_eq!(client.get("/api/v1/expiries").await.each("days_left"), days);

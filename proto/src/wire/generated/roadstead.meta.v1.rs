@@ -2511,6 +2511,29 @@ pub struct Report {
     /// named by a manifest, and just found missing at its upstream
     #[prost(message, repeated, tag = "19")]
     pub deleted_content: ::prost::alloc::vec::Vec<EntryRef>,
+    /// those of the last seconds
+    #[prost(message, repeated, tag = "21")]
+    pub failed_pulls: ::prost::alloc::vec::Vec<FailedPull>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailedPull {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub reference: ::prost::alloc::string::String,
+    /// milliseconds since 1970
+    #[prost(uint64, tag = "4")]
+    pub at: u64,
+    #[prost(string, tag = "5")]
+    pub request_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub gateway: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "7")]
+    pub status: u32,
+    #[prost(string, optional, tag = "8")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The rate limits of a source for one group. Durations instead of points in time, because clocks differ.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2538,6 +2561,20 @@ pub struct SourceStatus {
     /// how long ago it passed a connection test, or answered again after faults
     #[prost(uint64, optional, tag = "9")]
     pub recovered_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "10")]
+    pub failure: ::core::option::Option<SourceFailure>,
+}
+/// The last request of a gateway to the source failed, or its last sign-in.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceFailure {
+    #[prost(string, tag = "1")]
+    pub gateway: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub refuses_credentials: bool,
 }
 /// The source asked for a pause.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2574,6 +2611,9 @@ pub struct Fleet {
     /// whether rows have times that lie in the future
     #[prost(bool, tag = "15")]
     pub has_future_times: bool,
+    /// the newest of all reports
+    #[prost(message, repeated, tag = "17")]
+    pub failed_pulls: ::prost::alloc::vec::Vec<FailedPull>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WrongClock {
@@ -2597,7 +2637,7 @@ pub struct FleetMember {
     pub version: ::prost::alloc::string::String,
     #[prost(uint64, tag = "6")]
     pub opened_at: u64,
-    /// without circuits; absent until the first report
+    /// without circuits and failed pulls; absent until the first report
     #[prost(message, optional, tag = "7")]
     pub report: ::core::option::Option<Report>,
     #[prost(uint64, tag = "8")]

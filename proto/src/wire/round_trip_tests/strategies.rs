@@ -17,7 +17,7 @@ use crate::domain::entry::{
 };
 use crate::domain::entry::{Touch, Usage};
 use crate::domain::epoch::{Epoch, FencingToken, Revision};
-use crate::domain::fleet::{RateReading, Registration, Report, RetryAfter, SourceStatus};
+use crate::domain::fleet::{FailedPull, RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus};
 use crate::domain::identity::{
     Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings, WebUrl,
 };
@@ -637,6 +637,12 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
     let rest = (pause(), pause(), any::<u64>(), option::of(millis()), option::of(millis()));
     (".{0,9}", any::<[u8; 16]>(), option::of(".{0,9}"), option::of(rate), rest).prop_map(
         |(origin, credential, counted, rate, (blobs, manifests, group, signed_in, recovered))| SourceStatus {
+            failure: signed_in.map(|age| SourceFailure {
+                gateway: "a".into(),
+                age,
+                cause: origin.clone(),
+                refuses_credentials: blobs.is_some(),
+            }),
             signed_in,
             recovered,
             group: GroupId(group),
@@ -653,6 +659,16 @@ pub(super) fn report() -> impl Strategy<Value = Report> {
     (any::<bool>(), any::<(u64, u64)>(), vec(source_status(), 0..3)).prop_map(
         |(draining, (fills, requests), circuits)| Report {
             deleted_content: Vec::new(),
+            failed_pulls: vec![FailedPull {
+                registry: RegistryId(fills),
+                repository: "a/b".into(),
+                reference: "1".into(),
+                at: Timestamp(requests),
+                request_id: "c".into(),
+                gateway: "d".into(),
+                status: 502,
+                error: draining.then(|| "e".into()),
+            }],
             time: draining.then_some(Timestamp(requests)),
             draining,
             fills,

@@ -1,0 +1,100 @@
+//! Recent pulls of an image: the last one that failed, for X1, and whether one succeeded (X2).
+
+use std::time::Duration;
+
+use roadstead_proto::domain::image::RepositoryName;
+use roadstead_proto::domain::image_reference::ImageReference;
+use roadstead_proto::domain::limits;
+use roadstead_proto::domain::registry::RegistryId;
+use roadstead_proto::domain::time::Timestamp;
+
+use super::audit::read_error;
+use crate::api::{FailedPull, Pulled, PulledQuery};
+use crate::audit::read::{AuditFilter, AuditSearch, RecordKind};
+use crate::audit::record::RecordBody;
+use crate::iso8601;
+use crate::manage::endpoint::Endpoint;
+use crate::manage::error::ApiError;
+use crate::manage::reply::Reply;
+use crate::manage::request::Call;
+use crate::manage::serve::Route;
+
+/// How far back to search for a failed pull, and how long the search may take while the client waits.
+const FAILURES_OF: Duration = Duration::from_secs(24 * 3600);
+const LOOK_FOR: Duration = Duration::from_secs(2);
+/// How far back to search for a successful pull. Readers may not read the audit log, so they learn little of it.
+const SUCCESSES_OF: Duration = Duration::from_secs(3600);
+/// Most records that are compared. Those of other tags and of similar names are among them.
+const RECORDS_MAX: usize = 1000;
+
+pub(super) fn routes() -> Vec<Route> {
+    let endpoint = Endpoint::get("X2", "/api/v1/pulled", "Show whether a registry has just served an image");
+    vec![Route::with(endpoint.may_miss().answers::<Pulled>(), pulled)]
+}
+
+fn search(registry: RegistryId, repository: &RepositoryName, from: Timestamp, now: Timestamp) -> AuditSearch {
+    let filter = AuditFilter {
+        kind: Some(RecordKind::Pull),
+        registry: Some(registry.0),
+        image: repository.as_str().parse().ok(),
+        ..AuditFilter::default()
+    };
+    AuditSearch { from, to: Timestamp(now.0 + 1), filter, skip: 0, take: RECORDS_MAX }
+}
+
+async fn pulled(call: Call, PulledQuery { registry_id, image, since_ms }: PulledQuery) -> Result<Reply, ApiError> {
+    let image: ImageReference = image.parse().map_err(|_| ApiError::invalid("image"))?;
+    let repositories = [image.repository_at_docker_hub(), image.repository.clone()];
+    let registry = call.registry(&call.configuration().await?, registry_id)?;
+    let now = call.manage.clock.now();
+    let mut pulled = false;
+    if let Some(since) = since_ms {
+        let query = search(registry.id, &image.repository, Timestamp(since).max(now.before(SUCCESSES_OF)), now);
+        let found = call.manage.audit_reader.read(call.caller.group, &query).await.map_err(read_error)?;
+        // A client that is refused by its mirror pulls from elsewhere.
+        pulled = found.records.iter().any(|record| {
+            matches!(&record.body, RecordBody::Pull(pull) if repositories.iter().any(|name| pull.image == name.as_str()) && pull.status < 400)
+        });
+    }
+    let session = &call.manage.session;
+    let is_alone = session.neighbours(&session.fleet()).next().is_none();
+    let delay_seconds = if is_alone { 0 } else { limits::AUDIT_SEGMENT_AGE.as_secs() };
+    Reply::json(&Pulled { pulled, now_ms: now.0, delay_seconds })
+}
+
+/// The last failed request for one of the `references` of a repository, from the audit log or the reports of the gateways.
+pub(super) async fn last_failure(
+    call: &Call,
+    registry: RegistryId,
+    repository: &RepositoryName,
+    references: &[String],
+) -> Option<FailedPull> {
+    let now = call.manage.clock.now();
+    let mut query = search(registry, repository, now.before(FAILURES_OF), now);
+    query.filter.failed = true;
+    let read = tokio::time::timeout(LOOK_FOR, call.manage.audit_reader.read(call.caller.group, &query)).await;
+    let records = read.ok().and_then(Result::ok).unwrap_or_default().records;
+    let audited = records.into_iter().find_map(|record| match record.body {
+        RecordBody::Pull(pull) if pull.image == repository.as_str() && references.contains(&pull.reference) => {
+            Some(FailedPull {
+                at: record.at,
+                request_id: record.request_id,
+                gateway: record.gateway,
+                status: pull.status,
+                error: pull.error,
+            })
+        }
+        _ => None,
+    });
+    let reported =
+        references.iter().filter_map(|reference| call.manage.failures.pull(registry, repository.as_str(), reference));
+    let reported = reported.filter(|pull| pull.at >= query.from).map(|pull| FailedPull {
+        at: iso8601::format(pull.at),
+        request_id: pull.request_id,
+        gateway: pull.gateway,
+        status: pull.status,
+        error: pull.error,
+    });
+    // The texts of times have one length, so they sort like the times.
+    reported.chain(audited).max_by(|one, other| one.at.cmp(&other.at))
+}
