@@ -7,7 +7,8 @@ use super::api::{Api, Received};
 use super::arguments::named;
 use super::find::{self, Named as _};
 use super::image_list::without_pull_command;
-use super::output::{Column, CommandOutput, cell, optional, rows, size, time};
+use super::names::{NamedColumn, Names};
+use super::output::{CommandOutput, cell, optional, rows, size, time};
 use super::{ClientError, cache_entries, explain, maintenance, warm};
 use crate::written::{STORE_SIZE_MIN, SizeText};
 
@@ -87,7 +88,8 @@ pub(super) async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)
             let mut query = vec![("group_by", by.name())];
             query.extend(group.iter().map(|group| ("group_id", group.as_str())));
             let storage: Received<Storage> = api.get("show the space in use", "/api/v1/storage", &query).await?;
-            CommandOutput::new(space(&storage), storage.into_json())
+            let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
+            CommandOutput::new(space(&storage, &names), storage.into_json())
         }
         Command::Explain { image, registry } => {
             let words = image.join(" ");
@@ -97,28 +99,32 @@ pub(super) async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)
             let query = [("registry_id", &*registry.id().to_string()), ("image", image)];
             let explanation: Received<Explanation> =
                 api.get(format!("explain {image}"), "/api/v1/explain", &query).await?;
-            CommandOutput::new(explain::text(&explanation), explanation.into_json())
+            let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+            CommandOutput::new(explain::text(&explanation, &names), explanation.into_json())
         }
     });
     Ok(())
 }
 
 /// The space in use as a table, with the totals that an admin sees.
-fn space(storage: &Storage) -> String {
-    let columns: [Column<StorageUse>; 6] = [
-        ("SIZE", |usage| size(usage.bytes)),
-        ("SHARED", |usage| size(usage.shared_bytes)),
-        ("OBJECTS", |usage| cell(usage.objects)),
-        ("LAST USED", |usage| time(&usage.last_used_at)),
-        ("OF", |usage| match (usage.registry_id, usage.upstream_id) {
-            (Some(id), _) => format!("registry {id}"),
-            (None, Some(id)) => format!("upstream {id}"),
-            (None, None) => format!("group {}", usage.group_id),
+fn space(storage: &Storage, names: &Names) -> String {
+    let columns: [NamedColumn<StorageUse>; 6] = [
+        ("SIZE", |usage, _| size(usage.bytes)),
+        ("SHARED", |usage, _| size(usage.shared_bytes)),
+        ("OBJECTS", |usage, _| cell(usage.objects)),
+        ("LAST USED", |usage, _| time(&usage.last_used_at)),
+        ("OF", |usage, names| match (usage.registry_id, usage.upstream_id) {
+            (Some(id), _) => format!("registry {}", names.registry(id)),
+            (None, Some(id)) => format!("upstream {}", names.upstream(id)),
+            (None, None) => format!("group {}", names.group(usage.group_id)),
         }),
-        ("IMAGE", |usage| optional(usage.image.as_ref())),
+        ("IMAGE", |usage, _| optional(usage.image.as_ref())),
     ];
-    let mut text =
-        if storage.uses.is_empty() { "Nothing is stored.\n".to_owned() } else { rows(&columns, &storage.uses) };
+    let mut text = if storage.uses.is_empty() {
+        "Nothing is stored.\n".to_owned()
+    } else {
+        rows(&names.columns(&columns), &storage.uses)
+    };
     if let Some(used) = storage.used_bytes {
         let limit = storage.limit_bytes.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
         let reclaimable = size(storage.reclaimable_bytes.unwrap_or_default());

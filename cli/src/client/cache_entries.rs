@@ -14,6 +14,7 @@ use serde_json::json;
 use super::ClientError;
 use super::api::{Api, Received, segment};
 use super::find::{self, Named as _};
+use super::names::Names;
 use super::output::{Column, CommandOutput, cell, rows, size, time, time_or};
 use crate::written::UNKNOWN;
 
@@ -63,6 +64,7 @@ pub(super) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
         upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry.0));
     }
     let search = search.map(path_part);
+    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
     let find = async |reserved: bool, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
         let mut query: Vec<_> = search.iter().map(|search| ("search", search.as_str())).collect();
         query.extend(reserved.then_some(("reserved", "true")));
@@ -70,14 +72,14 @@ pub(super) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
         for one in &upstreams {
             let path = format!("{UPSTREAMS}/{}/cache_entries", one.id());
             let entries = match api
-                .list(format!("list the cache entries of `{}`", cell(one.name())), &path, &query, most)
+                .list(format!("list the cache entries of `{}`", names.upstream(one.id())), &path, &query, most)
                 .await
             {
                 // Only its owner sees what is cached of a shared upstream.
                 Err(error) if error.is_not_found() && upstream.is_none() => continue,
                 entries => entries?.into_value(),
             };
-            all.extend(entries.into_iter().map(|entry| ListedEntry { upstream: one.name().to_owned(), entry }));
+            all.extend(entries.into_iter().map(|entry| ListedEntry { upstream: names.upstream(one.id()), entry }));
             all.sort_by(|one, other| other.entry.created_at.as_str().cmp(one.entry.created_at.as_str()));
             all.truncate(most);
         }

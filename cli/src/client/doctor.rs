@@ -2,10 +2,10 @@
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `names.rs` | mirror requests that were refused for their `ns`, and patterns with the name of another registry |
+//! | `namespaces.rs` | mirror requests that were refused for their `ns`, and patterns with the name of another registry |
 //! | `pull.rs` | pulls an image and checks that it came through the server |
 
-mod names;
+mod namespaces;
 mod pull;
 
 use std::ffi::OsString;
@@ -19,11 +19,12 @@ use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::UpstreamSettings;
 use serde_json::json;
 
-use super::ClientError;
 use super::api::{Api, Readiness, Received};
 use super::find::{Named as _, registry};
+use super::names::{self, Names, argument};
 use super::output::{CommandOutput, cell};
 use super::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, Runtime, containerd};
+use super::{ClientError, failure};
 use crate::exit::sentence;
 use crate::missing_owns::{self, OrderedUpstream};
 use crate::written::shown;
@@ -32,7 +33,8 @@ pub(super) const LONG_ABOUT: &str = "\
 Check a server, and whether this machine pulls through it.
 
 Checks that the server responds, that the token is valid, that no certificate or token expires soon, and that the registry has
-upstreams. Then checks the configuration of each installed client (docker, podman, containerd), and prints the missing settings.
+upstreams, none of which fails at any gateway.
+Then checks the configuration of each installed client (docker, podman, containerd), and prints the missing settings.
 Changes nothing. With --pull, pulls an image and verifies that the server has served it: by its name at Docker Hub if the client's
 configuration uses Roadstead as a mirror, else with the prefix.";
 
@@ -93,7 +95,7 @@ impl Check {
 }
 
 pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
-    let (mut checks, registry) = server(api, task.registry.as_deref()).await;
+    let (mut checks, registry, names) = server(api, task.registry.as_deref()).await;
     // If the registry is unknown, the snippets are for the one that the first start creates.
     let number =
         registry.as_ref().map(|registry| registry.id()).or_else(|| task.registry.as_ref()?.parse().ok()).unwrap_or(1);
@@ -104,11 +106,11 @@ pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> 
         .collect();
     let mut upstreams = Vec::new();
     if let Some(registry) = &registry {
-        upstreams = names::upstreams(api, registry).await;
-        checks.extend(names::patterns(&upstreams));
-        checks.extend(names::refused_mirror_requests(api, registry, names::implies_hub(&upstreams)).await);
+        upstreams = namespaces::upstreams(api, registry).await;
+        checks.extend(namespaces::patterns(&upstreams));
+        checks.extend(namespaces::refused_mirror_requests(api, registry, namespaces::implies_hub(&upstreams)).await);
     }
-    let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry, &upstreams));
+    let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry, &upstreams, &names));
     checks.extend(
         installed.iter().map(|(runtime, program, leads)| client((*runtime, program), leads, &address, mirror.as_ref())),
     );
@@ -116,7 +118,7 @@ pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> 
         checks.push(Check::new("clients", None, "docker, podman and ctr are not installed"));
     }
     if let Some(name) = &task.pull {
-        let (image, may_be_of_hub) = &names::pulled(api.without_own_host(name), &upstreams)?;
+        let (image, may_be_of_hub) = &namespaces::pulled(api.without_own_host(name), &upstreams)?;
         let chosen = installed.iter().find(|(one, ..)| task.with.is_none_or(|with| with == *one));
         checks.push(match chosen {
             Some((runtime, program, leads)) => {
@@ -133,7 +135,7 @@ pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> 
                 } else {
                     runtime.pull_by_prefix(&address, image)
                 };
-                pull::pull(api, number, image, &pull::PullingClient { runtime: *runtime, program, words }).await
+                pull::pull(api, number, image, &pull::PullingClient { program, words }).await
             }
             None => Check::new("pull", false, "the selected client is not installed"),
         });
@@ -160,11 +162,11 @@ fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Che
 }
 
 /// Checks the server and the selected registry. Skips checks that depend on a failed one.
-async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<FullRegistry>>) {
+async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<FullRegistry>>, Names) {
     let mut checks = Vec::new();
     match api.readiness("check the server").await {
         Ok(readiness) => checks.extend(readiness_checks(api.url(), &readiness, SystemClock.now())),
-        Err(error) => return (vec![Check::failed("server", &error)], None),
+        Err(error) => return (vec![Check::failed("server", &error)], None, Names::default()),
     }
     match api.get::<Caller>("check the token", "/api/v1/whoami", &[]).await {
         Ok(caller) => {
@@ -173,28 +175,30 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
         }
         Err(error) => {
             checks.push(Check::failed("token", &error));
-            return (checks, None);
+            return (checks, None, Names::default());
         }
     }
-    checks.extend(expiries(api).await);
+    // If these lists cannot be read, the check of the registry fails too.
+    let names = async { Names::of_groups(api).await?.with_registries(api).await }.await.unwrap_or_default();
+    checks.extend(expiries(api, &names).await);
     match registry(api, name).await {
         Ok(found) => {
             let upstreams = found.registry_upstreams.len();
             let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
-            let says = format!("registry {} `{}` has {upstreams} upstreams; {open}", found.id(), cell(found.name()));
+            let says = format!("registry `{}` has {upstreams} upstreams; {open}", names.registry(found.id()));
             checks.push(Check::new("registry", upstreams > 0, says));
-            checks.extend(lookup_order(api, &found).await);
-            (checks, Some(found))
+            checks.extend(upstream_checks(api, &found, &names).await);
+            (checks, Some(found), names)
         }
         Err(error) => {
             checks.push(Check::failed("registry", &error));
-            (checks, None)
+            (checks, None, names)
         }
     }
 }
 
 /// Reports the certificates and tokens that expire soon, as far as the caller may see them.
-async fn expiries(api: &Api) -> Vec<Check> {
+async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
     let all: Received<Vec<Expiry>> = match api.list("list what expires", "/api/v1/expiries", &[], EXPIRIES_MAX).await {
         Ok(all) => all,
         // The server has the previous version.
@@ -202,7 +206,7 @@ async fn expiries(api: &Api) -> Vec<Check> {
         Err(error) => return vec![Check::failed("expiry", &error)],
     };
     let check = |Expiry { kind, name, group_id, days_left, .. }: &Expiry| {
-        let group = group_id.map(|group| format!(" of group {group}")).unwrap_or_default();
+        let group = group_id.map(|group| format!(" of group `{}`", names.group(group))).unwrap_or_default();
         let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
         let remedy = if kind == "token" { "create a new one for its clients, and revoke it" } else { "replace it" };
         let says = format!("the {kind} `{}`{group} {when}: {remedy}", cell(name));
@@ -211,26 +215,31 @@ async fn expiries(api: &Api) -> Vec<Check> {
     all.iter().filter(|expiry| expiry.days_left < WARN_DAYS).map(check).collect()
 }
 
-/// Warns about private upstreams without `owns`. That is not a failure: it may be intended.
-async fn lookup_order(api: &Api, registry: &FullRegistry) -> Vec<Check> {
+/// Reports the upstreams of a registry that fail. Warns about private ones without `owns`, which may be intended.
+async fn upstream_checks(api: &Api, registry: &FullRegistry, names: &Names) -> Vec<Check> {
     let all: Received<Vec<FullUpstream>> = match api.list("list upstreams", FullUpstream::PATH, &[], usize::MAX).await {
         Ok(all) => all,
         Err(error) => return vec![Check::failed("upstreams", &error)],
     };
     let mut links = registry.registry_upstreams.clone();
     links.sort_by_key(|link| link.position);
-    let ordered = links.iter().filter_map(|link| {
-        let FullUpstream { common, owns, .. } = all.iter().find(|upstream| upstream.id() == link.upstream_id)?;
+    let upstreams = links.iter().filter_map(|link| all.iter().find(|upstream| upstream.id() == link.upstream_id));
+    let labels = names.labels(&all);
+    let failing = upstreams.clone().filter_map(|upstream| {
+        let says = failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
+        Some(Check::new("upstream", false, says))
+    });
+    let ordered = upstreams.filter_map(|FullUpstream { common, owns, .. }| {
         let (has_credentials, owns_names) = (common.username.is_some(), !owns.is_empty());
         Some(OrderedUpstream { name: &common.name, url: common.url.parse().ok()?, has_credentials, owns_names })
     });
     let check = |warning| Check::new("order", None, format!("warning: {warning}"));
-    missing_owns::warnings(ordered).into_iter().map(check).collect()
+    failing.chain(missing_owns::warnings(ordered).into_iter().map(check)).collect()
 }
 
 /// What a registry serves as a mirror.
 struct MirrorCheck {
-    registry: u64,
+    registry: String,
     /// Registries whose images it serves.
     names: Vec<String>,
     /// Whether it has a single upstream, which serves Docker Hub to clients that use the registry prefix.
@@ -241,10 +250,10 @@ struct MirrorCheck {
 }
 
 impl MirrorCheck {
-    fn of(registry: &FullRegistry, upstreams: &[UpstreamSettings]) -> Self {
+    fn of(registry: &FullRegistry, upstreams: &[UpstreamSettings], names: &Names) -> Self {
         Self {
-            implies_hub: names::implies_hub(upstreams),
-            registry: registry.id(),
+            registry: names.registry(registry.id()),
+            implies_hub: namespaces::implies_hub(upstreams),
             names: registry.mirrors.clone(),
             is_default: registry.default_mirror,
             needs_token: registry.needs_token,
@@ -283,17 +292,18 @@ fn client(
                 names.iter().map(String::as_str).filter(|name| !mirror.answers(sends_name, *bare, name)).collect();
             let (registry, missing) = match missing.as_slice() {
                 [] => return here,
-                missing => (mirror.registry, missing.join(", ")),
+                missing => (&mirror.registry, missing.join(", ")),
             };
             if *bare && !mirror.is_default {
                 let says =
-                    format!("its `{by}` uses the registry of `serve --mirror-registry`, which is not {registry}");
+                    format!("its `{by}` uses the registry of `serve --mirror-registry`, which is not `{registry}`");
                 return Check::new(runtime.name(), None, says);
             }
             let says = format!(
-                "its `{by}` sends pulls of {missing} to Roadstead, but registry {registry} has no such upstream, so the client \
-                 pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {registry}`, or mark a mirror \
-                 with `roadstead upstream update NAME --stands-for REGISTRY`"
+                "its `{by}` sends pulls of {missing} to Roadstead, but registry `{registry}` has no such upstream, so the client \
+                 pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {}`, or mark a mirror \
+                 with `roadstead upstream update NAME --stands-for REGISTRY`",
+                argument(registry)
             );
             Check::new(runtime.name(), false, says)
         }

@@ -2,17 +2,19 @@
 
 use std::fmt::Write as _;
 
-use roadstead_gateway::api::{ExplainedUpstream, Explanation, Freshness, PermittedPuller, Verdict};
+use roadstead_gateway::api::{ExplainedUpstream, Explanation, Freshness, PermittedPuller, StoredImage, Verdict};
 
+use super::failure;
+use super::names::{NamedColumn, Names};
 use super::output::{Column, cell, optional, rows, seconds, size, time_or, yes_or_no};
 use crate::written::{UNKNOWN, shown};
 
-const UPSTREAMS: [Column<ExplainedUpstream>; 5] = [
-    ("ORDER", |upstream| cell(upstream.position)),
-    ("UPSTREAM", |upstream| cell(&upstream.name)),
-    ("RULES", verdict),
-    ("CACHED", |upstream| yes_or_no(upstream.cached)),
-    ("MISSING THERE", |upstream| yes_or_no(upstream.not_here)),
+const UPSTREAMS: [NamedColumn<ExplainedUpstream>; 5] = [
+    ("ORDER", |upstream, _| cell(upstream.position)),
+    ("UPSTREAM", name),
+    ("RULES", |upstream, _| verdict(upstream)),
+    ("CACHED", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.cached) }),
+    ("MISSING THERE", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.not_here) }),
 ];
 
 const PULLERS: [Column<PermittedPuller>; 3] = [
@@ -21,7 +23,7 @@ const PULLERS: [Column<PermittedPuller>; 3] = [
     ("ROLE", |puller| cell(puller.role)),
 ];
 
-pub(super) fn text(explained: &Explanation) -> String {
+pub(super) fn text(explained: &Explanation, names: &Names) -> String {
     let between = if explained.reference.contains(':') { '@' } else { ':' };
     let mut text = format!("{}{between}{}\n\n", cell(&explained.repository), cell(&explained.reference));
     let mut line = |name: &str, value: String| {
@@ -35,20 +37,18 @@ pub(super) fn text(explained: &Explanation) -> String {
     if let Some(reason) = &explained.refused {
         line("refused", cell(reason));
     } else {
-        line("freshness", freshness(explained));
-        line("comes from", source(explained));
-        line("bytes", if explained.stored { "stored here" } else { "not stored here" }.to_owned());
+        line("freshness", freshness(explained, names));
+        line("comes from", source(explained, names));
+        line("bytes", bytes(explained));
     }
     if !explained.upstreams.is_empty() {
-        let _ = write!(text, "\n{}", rows(&UPSTREAMS, &explained.upstreams));
+        let _ = write!(text, "\n{}", rows(&names.columns(&UPSTREAMS), &explained.upstreams));
     }
-    for upstream in explained.upstreams.iter().filter(|upstream| upstream.reserved) {
-        let _ = writeln!(
-            text,
-            "\nThe tag is reserved for `{}`, which delivered it before. `roadstead cache delete` frees it for lower upstreams.",
-            cell(&upstream.name)
-        );
+    for note in explained.upstreams.iter().filter_map(|upstream| note(upstream, names)) {
+        let _ = writeln!(text, "\n{note}");
     }
+    let failures = allowed(explained).filter_map(|upstream| Some((name(upstream, names), upstream.failure.as_ref()?)));
+    text.push_str(&failure::paragraph(failures));
     if let Some(failure) = &explained.last_failure {
         let _ = writeln!(
             text,
@@ -67,7 +67,51 @@ pub(super) fn text(explained: &Explanation) -> String {
     text
 }
 
-fn freshness(explained: &Explanation) -> String {
+fn name(upstream: &ExplainedUpstream, names: &Names) -> String {
+    names.known_upstream(upstream.id).unwrap_or_else(|| cell(&upstream.name))
+}
+
+fn note(upstream: &ExplainedUpstream, names: &Names) -> Option<String> {
+    let name = name(upstream, names);
+    if upstream.reserved {
+        Some(format!(
+            "The tag is reserved for `{name}`, which delivered it before. `roadstead cache delete` frees it for lower upstreams."
+        ))
+    } else if upstream.evicted {
+        Some(format!(
+            "`{name}` delivered the tag before, but the image is no longer stored. A pull downloads it again."
+        ))
+    } else if upstream.hidden && upstream.verdict == Verdict::Allowed {
+        Some(format!(
+            "`{name}` belongs to another group. Whether the image is cached from it is shown only for a tag that this group has pulled, from about a minute later."
+        ))
+    } else {
+        None
+    }
+}
+
+/// What the object store has of the image.
+fn bytes(explained: &Explanation) -> String {
+    let of_image = |StoredImage { platform, blobs, stored_blobs }: &StoredImage| {
+        let platform = platform.as_ref().map(|platform| format!(" of {}", cell(platform))).unwrap_or_default();
+        let count = if stored_blobs == blobs { "all".to_owned() } else { format!("{stored_blobs} of") };
+        format!("{count} {blobs} blobs{platform}")
+    };
+    match &explained.stored_images[..] {
+        _ if explained.stored_elsewhere => "stored in another region, from which a pull copies them".to_owned(),
+        [] if explained.stored => "stored here: this digest only".to_owned(),
+        images if explained.stored => {
+            format!("stored here: the manifest, {}", images.iter().map(of_image).collect::<Vec<_>>().join(", "))
+        }
+        _ if matches!(explained.freshness, Freshness::Fresh | Freshness::Stale) => {
+            "the manifest is in memory, and not in the store yet".to_owned()
+        }
+        _ if is_hidden(explained) => "not shown".to_owned(),
+        _ => "not stored here".to_owned(),
+    }
+}
+
+fn freshness(explained: &Explanation, names: &Names) -> String {
     let checked = time_or(explained.checked_at.as_ref(), UNKNOWN);
     let until = time_or(explained.fresh_until.as_ref(), UNKNOWN);
     match explained.freshness {
@@ -81,8 +125,9 @@ fn freshness(explained: &Explanation) -> String {
         Freshness::Expired => format!("expired: only served if the upstream confirms it (checked {checked})"),
         Freshness::Absent => match upstream(explained, explained.asked_first) {
             Some(first) if is_cached(explained) => {
-                format!("cached, but `{}` precedes its upstream and is asked first", cell(&first.name))
+                format!("cached, but `{}` precedes its upstream and is asked first", name(first, names))
             }
+            _ if is_hidden(explained) => "not shown for an upstream of another group".to_owned(),
             Some(_) => "not cached: the upstreams are asked in order".to_owned(),
             None => "not cached, and no upstream may have it".to_owned(),
         },
@@ -90,12 +135,11 @@ fn freshness(explained: &Explanation) -> String {
 }
 
 /// The upstream that the image comes from.
-fn source(explained: &Explanation) -> String {
-    match (upstream(explained, explained.answered_by), explained.answered_by) {
-        (Some(upstream), _) => format!("{} ({})", cell(&upstream.name), cell(&upstream.url)),
-        (None, _) if is_cached(explained) => "the first upstream that has it".to_owned(),
-        (None, None) => "unknown until an upstream has answered".to_owned(),
-        (None, Some(id)) => format!("upstream {id}"),
+fn source(explained: &Explanation, names: &Names) -> String {
+    match upstream(explained, explained.answered_by) {
+        Some(upstream) => format!("{} ({})", name(upstream, names), cell(&upstream.url)),
+        None if is_cached(explained) || is_hidden(explained) => "the first upstream that has it".to_owned(),
+        None => "unknown until an upstream has answered".to_owned(),
     }
 }
 
@@ -103,9 +147,17 @@ fn upstream(explained: &Explanation, id: Option<u64>) -> Option<&ExplainedUpstre
     explained.upstreams.iter().find(|upstream| Some(upstream.id) == id)
 }
 
-/// Whether a copy from any upstream is cached.
+/// The upstreams that a pull may use.
+fn allowed(explained: &Explanation) -> impl Iterator<Item = &ExplainedUpstream> {
+    explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed)
+}
+
 fn is_cached(explained: &Explanation) -> bool {
-    explained.upstreams.iter().any(|upstream| upstream.cached)
+    allowed(explained).any(|upstream| upstream.cached)
+}
+
+fn is_hidden(explained: &Explanation) -> bool {
+    allowed(explained).any(|upstream| upstream.hidden)
 }
 
 fn verdict(upstream: &ExplainedUpstream) -> String {
@@ -138,7 +190,12 @@ mod tests {
             "registry_id": 1, "image": "library/alpine:3.20", "repository": "library/alpine", "reference": "3.20",
             "digest": "sha256:ab", "size": 1536, "media_type": "application/vnd.oci.image.index.v1+json",
             "freshness": "fresh", "checked_at": "2030-01-02T03:04:05.000Z", "fresh_until": "2030-01-03T03:04:05.000Z",
-            "answered_by": 2, "asked_first": null, "refused": null, "stored": true, "needs_token": true,
+            "answered_by": 2, "asked_first": null, "refused": null, "stored": true,
+            "stored_images": [
+                {"platform": "linux/amd64", "blobs": 3, "stored_blobs": 3},
+                {"platform": "linux/arm64", "blobs": 3, "stored_blobs": 1},
+            ],
+            "needs_token": true,
             "upstreams": [
                 {"id": 1, "name": "inner", "url": "https://inner.example", "position": 1, "verdict": "denied",
                  "rule": {"index": 1, "effect": "deny", "image": "library/**", "tag": null, "instead": "inner/alpine", "reason": "from the hub"},
@@ -151,7 +208,7 @@ mod tests {
     }
 
     fn text(explained: &Value) -> String {
-        super::text(&serde_json::from_value(explained.clone()).unwrap())
+        super::text(&serde_json::from_value(explained.clone()).unwrap(), &super::Names::default())
     }
 
     fn contains(text: &str, parts: &[&str]) {
@@ -169,7 +226,7 @@ mod tests {
                 "manifest    application/vnd.oci.image.index.v1+json, 1.5 KiB\n",
                 "freshness   fresh until 2030-01-03 03:04:05: served without asking an upstream (checked 2030-01-02 03:04:05)\n",
                 "comes from  hub (https://registry-1.docker.io)\n",
-                "bytes       stored here\n",
+                "bytes       stored here: the manifest, all 3 blobs of linux/amd64, 1 of 3 blobs of linux/arm64\n",
                 "denied by `deny library/**` (from the hub; use inner/alpine instead)",
                 "Pulls need a token.",
                 "ci            token  reader",

@@ -1,63 +1,21 @@
 //! Finds a registry or an upstream by number or name.
 
-use roadstead_gateway::api::{FullRegistry, FullUpstream};
-use serde::de::DeserializeOwned;
+use std::fmt;
+
+use roadstead_gateway::api::FullRegistry;
 
 use super::ClientError;
 use super::api::{Api, Received};
+pub(super) use super::names::Named;
+use super::names::{self, Names};
 use crate::written::shown;
-
-/// An object that commands accept by number or name.
-pub(super) trait Named: DeserializeOwned {
-    const KIND: &'static str;
-    /// API path of the list.
-    const PATH: &'static str;
-
-    fn id(&self) -> u64;
-    fn group(&self) -> u64;
-    fn name(&self) -> &str;
-}
-
-impl Named for FullRegistry {
-    const KIND: &'static str = "registry";
-    const PATH: &'static str = "/api/v1/registries";
-
-    fn id(&self) -> u64 {
-        self.common.id
-    }
-
-    fn group(&self) -> u64 {
-        self.common.group_id
-    }
-
-    fn name(&self) -> &str {
-        &self.common.name
-    }
-}
-
-impl Named for FullUpstream {
-    const KIND: &'static str = "upstream";
-    const PATH: &'static str = "/api/v1/upstreams";
-
-    fn id(&self) -> u64 {
-        self.common.id
-    }
-
-    fn group(&self) -> u64 {
-        self.common.group_id
-    }
-
-    fn name(&self) -> &str {
-        &self.common.name
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FindError {
     #[error("there is no {kind} `{name}`{advice}")]
     Absent { kind: &'static str, name: String, advice: String },
-    #[error("several objects are named {kind} `{name}`: {numbers}; use the number")]
-    Several { kind: &'static str, name: String, numbers: String },
+    #[error("several objects are named {kind} `{name}`: use one of {names}")]
+    Several { kind: &'static str, name: String, names: String },
     /// The token sees no registry.
     #[error("there is no registry yet; create one with `roadstead registry create NAME`")]
     NoRegistry,
@@ -74,7 +32,7 @@ pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>,
         return Ok(api.get(action, &format!("{}/{name}", T::PATH), &[]).await?);
     }
     let all: Received<Vec<T>> = api.list(action, T::PATH, &[], usize::MAX).await?;
-    let index = position(&all, name)?;
+    let index = position(&all, name, &Names::of_groups(api).await?)?;
     Ok(all.take(index))
 }
 
@@ -86,45 +44,75 @@ pub(super) async fn number<T: Named>(api: &Api, name: &str) -> Result<u64, Clien
     }
 }
 
+/// An object that a command is about. It is displayed by its name.
+#[derive(Debug)]
+pub(super) struct Identified {
+    pub(super) id: u64,
+    pub(super) name: String,
+}
+
+impl fmt::Display for Identified {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.name)
+    }
+}
+
+/// Returns the number and the name of an object that is given by one of them.
+pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identified, ClientError> {
+    let Ok(id) = name.parse() else {
+        return Ok(Identified { id: find::<T>(api, name).await?.id(), name: shown(name) });
+    };
+    let labels = Names::of_groups(api).await?.labels(&names::all::<T>(api).await?);
+    Ok(Identified { id, name: names::name(&labels, id) })
+}
+
 /// Returns the selected registry. The default is number 1, which the first start creates, or the only one that the token sees.
 pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<FullRegistry>, ClientError> {
     if let Some(name) = name {
         return find(api, name).await;
     }
     let all = api.list("find a registry", FullRegistry::PATH, &[], usize::MAX).await?;
-    let index = default_position(&all)?;
+    let index = default_position(&all, &Names::of_groups(api).await?)?;
     Ok(all.take(index))
 }
 
-fn default_position(all: &[FullRegistry]) -> Result<usize, FindError> {
+fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize, FindError> {
     match (all.iter().position(|one| one.id() == 1), all.len()) {
         (Some(index), _) => Ok(index),
         (None, 0) => Err(FindError::NoRegistry),
         (None, 1) => Ok(0),
-        _ => {
-            let named = |one: &FullRegistry| format!("{} `{}`", one.id(), shown(one.name()));
-            Err(FindError::Ambiguous(all.iter().map(named).collect::<Vec<_>>().join(", ")))
-        }
+        _ => Err(FindError::Ambiguous(listed(all, 0..all.len(), names))),
     }
 }
 
-fn position<T: Named>(all: &[T], name: &str) -> Result<usize, FindError> {
-    let matches: Vec<usize> = (0..all.len()).filter(|index| all[*index].name() == name).collect();
-    let (kind, name) = (T::KIND, shown(name));
-    match matches.as_slice() {
-        [] => Err(FindError::Absent { kind, name, advice: format!("; see `roadstead {kind} list`") }),
-        [index] => Ok(*index),
-        several => {
-            let number = |index: &usize| format!("{} in group {}", all[*index].id(), all[*index].group());
-            let numbers = several.iter().map(number).collect::<Vec<_>>().join(", ");
-            Err(FindError::Several { kind, name, numbers })
-        }
+/// Finds an object by its name, or else by a label such as `team-a/hub`.
+fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize, FindError> {
+    let mut matches: Vec<usize> = (0..all.len()).filter(|index| all[*index].name() == name).collect();
+    if matches.is_empty() {
+        let labels = names.labels(all);
+        let has_label = |index: &usize| {
+            let label = &labels[&all[*index].id()];
+            label.name == name || label.with_group() == name
+        };
+        matches = (0..all.len()).filter(has_label).collect();
     }
+    let (kind, name) = (T::KIND, shown(name));
+    match matches[..] {
+        [] => Err(FindError::Absent { kind, name, advice: format!("; see `roadstead {kind} list`") }),
+        [index] => Ok(index),
+        _ => Err(FindError::Several { kind, name, names: listed(all, matches, names) }),
+    }
+}
+
+fn listed<T: Named>(all: &[T], indexes: impl IntoIterator<Item = usize>, names: &Names) -> String {
+    let labels = names.labels(all);
+    let name = |index: usize| format!("`{}`", names::name(&labels, all[index].id()));
+    indexes.into_iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::Registry;
+    use roadstead_gateway::api::{Group, Registry, Time};
 
     use super::*;
 
@@ -133,22 +121,31 @@ mod tests {
         FullRegistry { common, ..FullRegistry::default() }
     }
 
+    fn names() -> Names {
+        Names::new(&[(1, "default"), (2, "team")].map(|(id, path)| Group {
+            id,
+            path: path.into(),
+            created_at: Time::default(),
+        }))
+    }
+
     #[test]
     fn a_name_must_be_unique() {
         let all = [registry(1, "ci", 1), registry(2, "nightly", 1), registry(3, "ci", 2)];
-        assert_eq!(position(&all, "nightly").unwrap(), 1);
-        let absent = position(&all, "hub").unwrap_err().to_string();
+        assert_eq!(position(&all, "nightly", &names()).unwrap(), 1);
+        let absent = position(&all, "hub", &names()).unwrap_err().to_string();
         assert_eq!(absent, "there is no registry `hub`; see `roadstead registry list`");
-        let several = position(&all, "ci").unwrap_err().to_string();
-        assert!(several.contains("1 in group 1, 3 in group 2; use the number"), "{several}");
+        let several = position(&all, "ci", &names()).unwrap_err().to_string();
+        assert!(several.contains("use one of `default/ci`, `team/ci`"), "{several}");
+        assert_eq!(position(&all, "team/ci", &names()).unwrap(), 2);
     }
 
     #[test]
     fn the_default_registry_is_the_first_or_the_only_one() {
-        assert_eq!(default_position(&[registry(3, "a", 1), registry(1, "default", 1)]).unwrap(), 1);
-        assert_eq!(default_position(&[registry(3, "a", 1)]).unwrap(), 0);
-        let several = default_position(&[registry(3, "a", 1), registry(4, "b", 1)]).unwrap_err().to_string();
-        assert_eq!(several, "there are several registries: 3 `a`, 4 `b`; select one with --registry");
-        assert!(default_position(&[]).unwrap_err().to_string().contains("registry create"));
+        assert_eq!(default_position(&[registry(3, "a", 1), registry(1, "default", 1)], &names()).unwrap(), 1);
+        assert_eq!(default_position(&[registry(3, "a", 1)], &names()).unwrap(), 0);
+        let several = default_position(&[registry(3, "a", 1), registry(4, "b", 1)], &names()).unwrap_err().to_string();
+        assert_eq!(several, "there are several registries: `a`, `b`; select one with --registry");
+        assert!(default_position(&[], &names()).unwrap_err().to_string().contains("registry create"));
     }
 }

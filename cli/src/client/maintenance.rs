@@ -5,7 +5,8 @@ use serde_json::json;
 
 use super::ClientError;
 use super::api::{Api, Received};
-use super::output::{Column, CommandOutput, ProgressLine, cell, rows, size};
+use super::names::{NamedColumn, Names};
+use super::output::{CommandOutput, ProgressLine, cell, rows, size};
 use crate::written::SizeText;
 
 pub(super) async fn collect_garbage(
@@ -22,7 +23,7 @@ pub(super) async fn collect_garbage(
     lines.await?;
     progress.end();
     finished("the garbage collection", last.is_complete, last.error.as_deref())?;
-    let mut text = if is_dry_run { planned(&last) } else { deleted(&last) };
+    let mut text = if is_dry_run { images(api, &last.images).await? + &planned(&last) } else { deleted(&last) };
     if last.young_bytes > 0 {
         let young = size(last.young_bytes);
         text.push_str(&format!(
@@ -40,8 +41,7 @@ pub(super) async fn collect_garbage(
 
 fn planned(garbage: &Garbage) -> String {
     format!(
-        "{}Would delete {} objects that nothing refers to ({}), and {}{} of unused images ({}). Nothing was deleted.\n",
-        images(&garbage.images),
+        "Would delete {} objects that nothing refers to ({}), and {}{} of unused images ({}). Nothing was deleted.\n",
         garbage.unknown_objects,
         size(garbage.unknown_bytes),
         if garbage.has_more { "at least " } else { "" },
@@ -67,13 +67,17 @@ fn deleted(garbage: &Garbage) -> String {
     )
 }
 
-fn images(images: &[DeletedImage]) -> String {
-    let columns: [Column<DeletedImage>; 3] = [
-        ("FREES", |image| size(image.bytes)),
-        ("UPSTREAM", |image| cell(image.upstream_id)),
-        ("IMAGE", |image| cell(&image.image)),
+async fn images(api: &Api, images: &[DeletedImage]) -> Result<String, ClientError> {
+    let columns: [NamedColumn<DeletedImage>; 3] = [
+        ("FREES", |image, _| size(image.bytes)),
+        ("UPSTREAM", |image, names| names.upstream(image.upstream_id)),
+        ("IMAGE", |image, _| cell(&image.image)),
     ];
-    if images.is_empty() { String::new() } else { format!("{}\n", rows(&columns, images)) }
+    if images.is_empty() {
+        return Ok(String::new());
+    }
+    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+    Ok(format!("{}\n", rows(&names.columns(&columns), images)))
 }
 
 /// The server ends the lines early if it stops.
@@ -119,7 +123,7 @@ pub(super) async fn unused(api: &Api, days: Option<u16>, group: Option<&str>) ->
     let more = if unused.is_complete { "" } else { "at least " };
     let text = format!(
         "{}A cleanup with a limit of {} days without use would delete {more}{} entries and free {}.\n",
-        images(&unused.images),
+        images(api, &unused.images).await?,
         unused.days,
         unused.entries,
         size(unused.bytes),

@@ -10,6 +10,8 @@
 //! | `find.rs` | finds a registry or an upstream by number or name; which registry counts if none is named |
 //! | `not_found.rs` | which objects the error for a 404 names |
 //! | `group.rs` | `group`: list, create |
+//! | `names.rs` | the names that are printed for the IDs of groups, registries and upstreams |
+//! | `failure.rs` | the sentence about an upstream that fails, which is the same in all commands |
 //! | `registry.rs` | `registry`: list, create, show, update, delete, purge |
 //! | `upstream/` | `upstream`: list, add, update, delete, test, and its place in the lookup order |
 //! | `rules.rs` | the text form of a rule, such as `deny internal/**`, and files with rules |
@@ -47,6 +49,7 @@ mod declared;
 mod doctor;
 mod explain;
 mod export;
+mod failure;
 mod find;
 mod group;
 mod image_list;
@@ -54,6 +57,7 @@ mod key;
 mod login;
 mod logins;
 mod maintenance;
+mod names;
 mod not_found;
 mod output;
 mod password;
@@ -233,7 +237,7 @@ pub(crate) enum ClientError {
     #[error("{0} has ended early: {1}; run the command again")]
     Interrupted(&'static str, String),
     #[error("upstream {0} has no user name, which the password needs; set it with --username")]
-    NoUsername(u64),
+    NoUsername(String),
     #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
     NoImage(String),
     #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {0}`")]

@@ -26,13 +26,13 @@ impl CommandOutput {
     }
 
     /// A table with one row per item, or the text `none` for an empty list.
-    pub(super) fn list<T>(columns: &[Column<T>], items: Received<Vec<T>>, none: &str) -> Self {
+    pub(super) fn list<T>(columns: &[(&str, impl Fn(&T) -> String)], items: Received<Vec<T>>, none: &str) -> Self {
         let text = if items.is_empty() { format!("{none}\n") } else { rows(columns, &items) };
         Self { text, json: items.into_json() }
     }
 
     /// One line per property of an object.
-    pub(super) fn one<T>(columns: &[Column<T>], item: Received<T>) -> Self {
+    pub(super) fn one<T>(columns: &[(&str, impl Fn(&T) -> String)], item: Received<T>) -> Self {
         Self { text: properties(columns, &item), json: item.into_json() }
     }
 
@@ -51,12 +51,12 @@ impl CommandOutput {
 }
 
 /// Renders items as a table.
-pub(super) fn rows<T>(columns: &[Column<T>], items: &[T]) -> String {
+pub(super) fn rows<T>(columns: &[(&str, impl Fn(&T) -> String)], items: &[T]) -> String {
     let head: Vec<&str> = columns.iter().map(|(head, _)| *head).collect();
     aligned(&head, items.iter().map(|item| columns.iter().map(|(_, cell)| cell(item)).collect()))
 }
 
-fn properties<T>(columns: &[Column<T>], item: &T) -> String {
+fn properties<T>(columns: &[(&str, impl Fn(&T) -> String)], item: &T) -> String {
     let width = columns.iter().map(|(head, _)| head.len()).max().unwrap_or(0);
     columns.iter().map(|(head, cell)| format!("{head:<width$}  {}\n", cell(item))).collect()
 }

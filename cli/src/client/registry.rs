@@ -1,12 +1,13 @@
 //! `roadstead registry`.
 
 use reqwest::Method;
-use roadstead_gateway::api::{Caller, FullRegistry, FullRegistryFields, Registry, RegistryFields, UpstreamOfRegistry};
+use roadstead_gateway::api::{Caller, FullRegistry, FullRegistryFields, Registry, RegistryFields};
 use serde_json::json;
 
 use super::api::{Api, Received, segment};
-use super::find::{Named as _, find, number};
-use super::output::{Column, CommandOutput, cell, optional, time, yes_or_no};
+use super::find::{Identified, Named as _, find, identify};
+use super::names::{NamedColumn, Names, argument};
+use super::output::{CommandOutput, cell, optional, time, yes_or_no};
 use super::upstream::in_lookup_order;
 use super::{ClientError, PlanError};
 
@@ -87,7 +88,11 @@ pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, Cl
         Command::List { group } => {
             let query: Vec<_> = group.iter().map(|group| ("group_id", group.as_str())).collect();
             let all = api.list("list registries", FullRegistry::PATH, &query, usize::MAX).await?;
-            CommandOutput::list(&COLUMNS, all, "No registries; create one with `roadstead registry create NAME`.")
+            CommandOutput::list(
+                &Names::of_groups(api).await?.columns(&COLUMNS),
+                all,
+                "No registries; create one with `roadstead registry create NAME`.",
+            )
         }
         Command::Create { name, group, settings } => {
             let group = match group {
@@ -97,35 +102,38 @@ pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, Cl
             let path = format!("{OF_GROUPS}/{}/-/virtual_registries/container/registries", segment(&group));
             let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
             let created: Received<Registry> = api.change("create the registry", Method::POST, &path, &fields).await?;
-            let created = with_anonymous_pull(api, created.id, &settings).await?;
-            let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", created.id());
-            CommandOutput::one(&COLUMNS, created).and(&next)
+            let registry = identify::<FullRegistry>(api, &created.id.to_string()).await?;
+            let created = with_anonymous_pull(api, &registry, &settings).await?;
+            let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", argument(&registry.name));
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created).and(&next)
         }
         Command::Show { registry } => {
             let registry: Received<FullRegistry> = find(api, &registry).await?;
-            let path = format!("{REGISTRIES}/{}/upstreams", registry.id());
-            let upstreams = api.get::<Vec<UpstreamOfRegistry>>("list the registry's upstreams", &path, &[]).await?;
-            CommandOutput::one(&COLUMNS, registry).and(&format!("\n{}", in_lookup_order(&upstreams)))
+            let (upstreams, _) = in_lookup_order(api, registry.id()).await?;
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), registry).and(&format!("\n{upstreams}"))
         }
         Command::Update { registry, name, settings } => {
-            let registry = number::<FullRegistry>(api, &registry).await?;
+            let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
             if fields != RegistryFields::default() {
-                let path = format!("{REGISTRIES}/{registry}");
+                let path = format!("{REGISTRIES}/{}", registry.id);
                 api.change::<Registry>(format!("change registry {registry}"), Method::PATCH, &path, &fields).await?;
             }
-            CommandOutput::one(&COLUMNS, with_anonymous_pull(api, registry, &settings).await?)
+            CommandOutput::one(
+                &Names::of_groups(api).await?.columns(&COLUMNS),
+                with_anonymous_pull(api, &registry, &settings).await?,
+            )
         }
         Command::Delete { registry } => {
-            let registry = number::<FullRegistry>(api, &registry).await?;
-            api.delete(format!("delete registry {registry}"), &format!("{REGISTRIES}/{registry}")).await?;
-            CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry}))
+            let registry = identify::<FullRegistry>(api, &registry).await?;
+            api.delete(format!("delete registry {registry}"), &format!("{REGISTRIES}/{}", registry.id)).await?;
+            CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry.id}))
         }
         Command::Purge { registry } => {
-            let registry = number::<FullRegistry>(api, &registry).await?;
-            api.delete(format!("purge registry {registry}"), &format!("{REGISTRIES}/{registry}/cache")).await?;
+            let registry = identify::<FullRegistry>(api, &registry).await?;
+            api.delete(format!("purge registry {registry}"), &format!("{REGISTRIES}/{}/cache", registry.id)).await?;
             let text = format!("Deleted the cache of the upstreams that only registry {registry} uses.\n");
-            CommandOutput::new(text, json!({"purged": registry}))
+            CommandOutput::new(text, json!({"purged": registry.id}))
         }
     })
 }
@@ -133,10 +141,10 @@ pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, Cl
 /// Sets `anonymous_pull` if it is given, and returns the registry with all its API fields.
 async fn with_anonymous_pull(
     api: &Api,
-    registry: u64,
+    registry: &Identified,
     settings: &Settings,
 ) -> Result<Received<FullRegistry>, ClientError> {
-    let path = format!("{}/{registry}", FullRegistry::PATH);
+    let path = format!("{}/{}", FullRegistry::PATH, registry.id);
     let Some(anonymous_pull) = settings.anonymous_pull else {
         return Ok(api.get(format!("show registry {registry}"), &path, &[]).await?);
     };
@@ -145,13 +153,13 @@ async fn with_anonymous_pull(
     Ok(api.change(format!("change registry {registry}"), Method::PATCH, &path, &fields).await?)
 }
 
-const COLUMNS: [Column<FullRegistry>; 8] = [
-    ("ID", |registry| cell(registry.common.id)),
-    ("GROUP", |registry| cell(registry.common.group_id)),
-    ("NAME", |registry| cell(&registry.common.name)),
-    ("UPSTREAMS", |registry| registry.registry_upstreams.len().to_string()),
-    ("ANONYMOUS", |registry| yes_or_no(registry.anonymous_pull)),
-    ("PREFIX", |registry| cell(&registry.pull_prefix)),
-    ("UPDATED", |registry| time(&registry.common.updated_at)),
-    ("DESCRIPTION", |registry| optional(registry.common.description.as_ref())),
+const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
+    ("ID", |registry, _| cell(registry.common.id)),
+    ("GROUP", |registry, names| names.group(registry.common.group_id)),
+    ("NAME", |registry, _| cell(&registry.common.name)),
+    ("UPSTREAMS", |registry, _| registry.registry_upstreams.len().to_string()),
+    ("ANONYMOUS", |registry, _| yes_or_no(registry.anonymous_pull)),
+    ("PREFIX", |registry, _| cell(&registry.pull_prefix)),
+    ("UPDATED", |registry, _| time(&registry.common.updated_at)),
+    ("DESCRIPTION", |registry, _| optional(registry.common.description.as_ref())),
 ];

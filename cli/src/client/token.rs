@@ -11,8 +11,9 @@ use serde_json::json;
 
 use super::api::{Api, Received};
 use super::arguments::{named, seconds};
-use super::find::{Named, number};
-use super::output::{Column, CommandOutput, cell, time, time_or};
+use super::find::{Named, identify};
+use super::names::{NamedColumn, Names};
+use super::output::{CommandOutput, cell, time, time_or};
 use super::{ClientError, progress};
 use crate::written::DurationText;
 
@@ -75,7 +76,11 @@ pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, Cl
         Command::List { group } => {
             let query: Vec<_> = group.iter().map(|group| ("group_id", group.as_str())).collect();
             let all = api.list("list tokens", TOKENS, &query, usize::MAX).await?;
-            CommandOutput::list(&COLUMNS, all, "No tokens; create one with `roadstead token create NAME`.")
+            CommandOutput::list(
+                &Names::of_groups(api).await?.columns(&COLUMNS),
+                all,
+                "No tokens; create one with `roadstead token create NAME`.",
+            )
         }
         Command::Create { name, group, role, expires_in } => {
             let fields = TokenFields {
@@ -85,14 +90,16 @@ pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, Cl
                 expires_at: None,
                 expires_in_seconds: expires_in.map(seconds),
             };
+            // Read first: after the change, an error would lose the token.
+            let names = Names::of_groups(api).await?;
             let created: Received<NewToken> = api.change("create the token", Method::POST, TOKENS, &fields).await?;
             let text = format!("\nThe token, which is not shown again:\n\n{}\n", cell(&created.token));
-            CommandOutput::one(&NEW_COLUMNS, created).and(&text)
+            CommandOutput::one(&names.columns(&NEW_COLUMNS), created).and(&text)
         }
         Command::Revoke { token } => {
-            let token = number::<Token>(api, &token).await?;
-            api.delete(format!("revoke token {token}"), &format!("{TOKENS}/{token}")).await?;
-            CommandOutput::new(format!("Revoked token {token}.\n"), json!({"revoked": token}))
+            let token = identify::<Token>(api, &token).await?;
+            api.delete(format!("revoke token {token}"), &format!("{TOKENS}/{}", token.id)).await?;
+            CommandOutput::new(format!("Revoked token {token}.\n"), json!({"revoked": token.id}))
         }
         Command::Rotate { out } => rotate(api, out.as_deref()).await?,
     })
@@ -112,6 +119,7 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientEr
         file.map_err(|source| ClientError::TokenFile { path: path.to_owned(), source })
     };
     let file = out.map(open).transpose()?;
+    let names = Names::of_groups(api).await?;
     let created: Received<NewToken> =
         api.change("replace the admin token", Method::POST, "/api/v1/admin_token", &json!({})).await?;
     if let Some((path, file)) = out.zip(file) {
@@ -127,7 +135,7 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientEr
         }
     }
     let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
-    Ok(CommandOutput::one(&NEW_COLUMNS, created).and(&text))
+    Ok(CommandOutput::one(&names.columns(&NEW_COLUMNS), created).and(&text))
 }
 
 fn overwrite(mut file: File, token: &str) -> io::Result<()> {
@@ -136,20 +144,20 @@ fn overwrite(mut file: File, token: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-const COLUMNS: [Column<Token>; 7] = [
-    ("ID", |token| cell(token.id)),
-    ("GROUP", |token| cell(token.group_id)),
-    ("NAME", |token| cell(&token.name)),
-    ("ROLE", |token| cell(token.role)),
-    ("CREATED", |token| time(&token.created_at)),
-    ("EXPIRES", |token| time_or(token.expires_at.as_ref(), "never")),
-    ("USED", |token| time_or(token.last_used_at.as_ref(), "never")),
+const COLUMNS: [NamedColumn<Token>; 7] = [
+    ("ID", |token, _| cell(token.id)),
+    ("GROUP", |token, names| names.group(token.group_id)),
+    ("NAME", |token, _| cell(&token.name)),
+    ("ROLE", |token, _| cell(token.role)),
+    ("CREATED", |token, _| time(&token.created_at)),
+    ("EXPIRES", |token, _| time_or(token.expires_at.as_ref(), "never")),
+    ("USED", |token, _| time_or(token.last_used_at.as_ref(), "never")),
 ];
 
-const NEW_COLUMNS: [Column<NewToken>; 5] = [
-    ("ID", |token| cell(token.common.id)),
-    ("GROUP", |token| cell(token.common.group_id)),
-    ("NAME", |token| cell(&token.common.name)),
-    ("ROLE", |token| cell(token.common.role)),
-    ("EXPIRES", |token| time_or(token.common.expires_at.as_ref(), "never")),
+const NEW_COLUMNS: [NamedColumn<NewToken>; 5] = [
+    ("ID", |token, _| cell(token.common.id)),
+    ("GROUP", |token, names| names.group(token.common.group_id)),
+    ("NAME", |token, _| cell(&token.common.name)),
+    ("ROLE", |token, _| cell(token.common.role)),
+    ("EXPIRES", |token, _| time_or(token.common.expires_at.as_ref(), "never")),
 ];

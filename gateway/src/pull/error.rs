@@ -10,9 +10,9 @@ use axum::response::Response;
 use http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
 use roadstead_proto::domain::image::NameError;
+use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::namespace::Namespace;
-use roadstead_proto::domain::label::Label;
 use roadstead_proto::error::ErrorCode;
 use serde::Serialize;
 

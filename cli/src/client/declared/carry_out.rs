@@ -14,7 +14,7 @@ use super::super::find::Named as _;
 use super::super::upstream::LINKS_ACROSS_GROUPS;
 use super::actual::Actual;
 use super::file::{Desired, Password, Upstream};
-use super::steps::{Action, Plan, Ref};
+use super::steps::{Action, Plan, Ref, Step};
 
 const V4: &str = "/api/v4/virtual_registries/container";
 
@@ -39,30 +39,30 @@ pub(in super::super) async fn carry_out(
     });
     let mut numbers = Numbers { registries: HashMap::new(), upstreams: HashMap::new(), links: links.collect() };
     for (index, step) in plan.0.iter().enumerate() {
-        carry_out_one(api, desired, &step.action, &mut numbers).await?;
+        carry_out_one(api, desired, step, &mut numbers).await?;
         done(index + 1);
     }
     Ok(())
 }
 
-async fn carry_out_one(api: &Api, desired: &Desired, action: &Action, numbers: &mut Numbers) -> Result<(), ApiError> {
-    match action {
+async fn carry_out_one(api: &Api, desired: &Desired, step: &Step, numbers: &mut Numbers) -> Result<(), ApiError> {
+    let action = &format!("apply `{}`", step.lines.first().map_or("", String::as_str));
+    match &step.action {
         Action::CreateRegistry { index } => {
             let desired = &desired.registries[*index];
             let path = format!("/api/v4/groups/{}/-/virtual_registries/container/registries", segment(&desired.group));
             let fields = RegistryFields { name: Some(desired.name.clone()), description: desired.description.clone() };
-            let action = format!("create registry {}", desired.name);
-            let created: Received<Registry> = api.change(&action, Method::POST, &path, &fields).await?;
+            let created: Received<Registry> = api.change(action, Method::POST, &path, &fields).await?;
             numbers.registries.insert(*index, created.id);
             let further = FullRegistryFields { anonymous_pull: desired.anonymous_pull, open_shared_upstreams: None };
-            set_further_fields(api, created.id, &further).await?;
+            set_further_fields(api, action, created.id, &further).await?;
         }
         Action::UpdateRegistry { id, fields, further } => {
             if *fields != RegistryFields::default() {
                 let path = format!("{V4}/registries/{id}");
-                api.change::<Registry>(format!("change registry {id}"), Method::PATCH, &path, fields).await?;
+                api.change::<Registry>(action, Method::PATCH, &path, fields).await?;
             }
-            set_further_fields(api, *id, further).await?;
+            set_further_fields(api, action, *id, further).await?;
         }
         Action::CreateUpstream { index, registry } => {
             let desired = &desired.upstreams[*index];
@@ -73,7 +73,6 @@ async fn carry_out_one(api: &Api, desired: &Desired, action: &Action, numbers: &
             fields.common.connection = credentials(desired);
             fields.common.connection.url = Some(desired.url.clone());
             let path = format!("{}/{registry}/upstreams", FullRegistry::PATH);
-            let action = format!("create upstream {}", desired.name);
             let created: Received<FullUpstream> = api.change(action, Method::POST, &path, &fields).await?;
             numbers.upstreams.insert(*index, created.id());
             let link = created.registry_upstreams.first().map_or(0, |position| position.id);
@@ -87,11 +86,10 @@ async fn carry_out_one(api: &Api, desired: &Desired, action: &Action, numbers: &
             }
             // One request: the new address must never be used with the old rules.
             let path = format!("{}/{id}", FullUpstream::PATH);
-            api.change::<FullUpstream>(format!("change upstream {id}"), Method::PATCH, &path, &fields).await?;
+            api.change::<FullUpstream>(action, Method::PATCH, &path, &fields).await?;
         }
         Action::Link { registry, upstream, open_shared_upstreams } => {
             let (registry_id, upstream_id) = (numbers.registry(*registry), numbers.upstream(*upstream));
-            let action = format!("add upstream {upstream_id} to registry {registry_id}");
             let common = AssociationFields { registry_id, upstream_id };
             let open_shared_upstreams = open_shared_upstreams.then_some(true);
             let fields = SharedAssociationFields { common, open_shared_upstreams };
@@ -101,35 +99,34 @@ async fn carry_out_one(api: &Api, desired: &Desired, action: &Action, numbers: &
         Action::Move { registry, upstream, position } => {
             let (registry, upstream) = (numbers.registry(*registry), numbers.upstream(*upstream));
             let link = numbers.links.get(&(registry, upstream)).copied().unwrap_or_default();
-            let action = format!("move upstream {upstream} in registry {registry}");
             let fields = AssociationPosition { position: i64::try_from(*position).unwrap_or(i64::MAX) };
             let path = format!("{V4}/registry_upstreams/{link}");
             api.change::<Association>(action, Method::PATCH, &path, &fields).await?;
         }
-        Action::Unlink { registry, link } => {
-            let action = format!("remove an upstream from registry {registry}");
+        Action::Unlink { link } => {
             api.delete(action, &format!("{V4}/registry_upstreams/{link}")).await?;
         }
-        Action::DeleteRegistry { id } => {
-            delete(api, format!("delete registry {id}"), &format!("{V4}/registries/{id}")).await?
-        }
-        Action::DeleteUpstream { id } => {
-            delete(api, format!("delete upstream {id}"), &format!("{V4}/upstreams/{id}")).await?
-        }
+        Action::DeleteRegistry { id } => delete(api, action, &format!("{V4}/registries/{id}")).await?,
+        Action::DeleteUpstream { id } => delete(api, action, &format!("{V4}/upstreams/{id}")).await?,
     }
     Ok(())
 }
 
-async fn set_further_fields(api: &Api, registry: u64, fields: &FullRegistryFields) -> Result<(), ApiError> {
+async fn set_further_fields(
+    api: &Api,
+    action: &str,
+    registry: u64,
+    fields: &FullRegistryFields,
+) -> Result<(), ApiError> {
     if *fields != FullRegistryFields::default() {
         let path = format!("{}/{registry}", FullRegistry::PATH);
-        api.change::<FullRegistry>(format!("change registry {registry}"), Method::PATCH, &path, fields).await?;
+        api.change::<FullRegistry>(action, Method::PATCH, &path, fields).await?;
     }
     Ok(())
 }
 
 /// Deletes an object. A missing one counts as deleted: a registry takes its own upstreams with it.
-async fn delete(api: &Api, action: String, path: &str) -> Result<(), ApiError> {
+async fn delete(api: &Api, action: &str, path: &str) -> Result<(), ApiError> {
     match api.delete(action, path).await {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),

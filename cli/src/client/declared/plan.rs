@@ -276,8 +276,7 @@ impl Planner<'_> {
                 continue;
             }
             let lines = vec![format!("- {object}: upstream {}", self.actual.upstream_name(link.upstream_id))];
-            let registry = current.map_or(0, |current| current.id());
-            steps.push(Step { action: Action::Unlink { registry, link: link.id }, lines });
+            steps.push(Step { action: Action::Unlink { link: link.id }, lines });
         }
         let is_late = |upstream: &Ref| matches!(upstream, Ref::New(_)) && self.foreign(registry, *upstream).is_some();
         let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));

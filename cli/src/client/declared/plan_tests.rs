@@ -263,11 +263,7 @@ fn an_upstream_that_is_declared_outlives_its_registry() {
     let actions: Vec<&Action> = plan.0.iter().map(|step| &step.action).collect();
     assert_eq!(
         actions,
-        [
-            &Action::Unlink { registry: 7, link: 11 },
-            &Action::DeleteRegistry { id: 7 },
-            &Action::DeleteUpstream { id: 2 },
-        ]
+        [&Action::Unlink { link: 11 }, &Action::DeleteRegistry { id: 7 }, &Action::DeleteUpstream { id: 2 },]
     );
 }
 

@@ -47,7 +47,7 @@ pub(super) fn prune(desired: &Desired, actual: &Actual) -> Vec<Step> {
             let kept = actual.upstreams.iter().any(|one| one.id() == link.upstream_id && is_declared(one));
             if kept {
                 let lines = vec![format!("- {object}: upstream {}", actual.upstream_name(link.upstream_id))];
-                steps.push(Step { action: Action::Unlink { registry: registry.id(), link: link.id }, lines });
+                steps.push(Step { action: Action::Unlink { link: link.id }, lines });
             }
         }
         let lines = vec![format!("- {object}")];

@@ -47,7 +47,6 @@ pub(super) enum Action {
         position: usize,
     },
     Unlink {
-        registry: u64,
         link: u64,
     },
     DeleteRegistry {

@@ -177,15 +177,6 @@ impl Runtime {
         }
     }
 
-    /// Command that prints something if the client has the image.
-    pub(super) fn look_for(self, image: &str) -> Vec<String> {
-        let (words, image): (&[&str], _) = match self {
-            Self::Docker | Self::Podman => (&["image", "inspect", "--format", "{{.Id}}"], image.to_owned()),
-            Self::Containerd => (&["images", "list", "--quiet"], format!("name=={image}")),
-        };
-        words.iter().map(|word| (*word).to_owned()).chain([image]).collect()
-    }
-
     /// Command that pulls by the Docker Hub name, which reaches Roadstead only if the client is configured for it.
     pub(super) fn pull_of_hub(self, machine: &Machine, image: &str) -> Vec<String> {
         let mut words = match self {

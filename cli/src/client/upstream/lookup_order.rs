@@ -5,14 +5,15 @@ use roadstead_gateway::api::{
     Association, AssociationFields, AssociationPosition, FullRegistry, FullUpstream, SharedAssociationFields,
     UpstreamOfRegistry,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::client::ClientError;
 use crate::client::api::{Api, Received};
-use crate::client::find::{FindError, Named as _, find, number};
-use crate::client::output::{Column, CommandOutput, cell, optional, rows};
-use crate::written::shown;
+use crate::client::find::{FindError, Identified, Named as _, find, identify};
+use crate::client::names::{self, NamedColumn, Names};
+use crate::client::output::{CommandOutput, cell, optional, rows};
+use crate::client::{ClientError, failure};
 
+const REGISTRIES: &str = "/api/v4/virtual_registries/container/registries";
 const LINKS: &str = "/api/v4/virtual_registries/container/registry_upstreams";
 /// Also accepts upstreams of other groups.
 pub(crate) const LINKS_ACROSS_GROUPS: &str = "/api/v1/registry_upstreams";
@@ -24,13 +25,15 @@ pub(super) async fn add(
     registry: &str,
     open_shared_upstreams: bool,
 ) -> Result<CommandOutput, ClientError> {
-    let upstream: Received<FullUpstream> = find(api, upstream).await?;
-    let registry: Received<FullRegistry> = find(api, registry).await?;
-    let (registry_id, upstream_id) = (registry.id(), upstream.id());
-    let action = format!("add upstream {upstream_id} to registry {registry_id}");
-    let common = AssociationFields { registry_id, upstream_id };
+    let upstream = identify::<FullUpstream>(api, upstream).await?;
+    let registry = identify::<FullRegistry>(api, registry).await?;
+    let action = format!("add upstream {upstream} to registry {registry}");
+    let common = AssociationFields { registry_id: registry.id, upstream_id: upstream.id };
     let fields = SharedAssociationFields { common, open_shared_upstreams: open_shared_upstreams.then_some(true) };
-    let output = positioned(api.change(action, Method::POST, LINKS_ACROSS_GROUPS, &fields).await?);
+    let output =
+        positioned(&upstream, &registry, api.change(action, Method::POST, LINKS_ACROSS_GROUPS, &fields).await?);
+    let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
+    let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
     // Also if the gateway's own setting opens all registries.
     if registry.needs_token || registry.group() == upstream.group() {
         return Ok(output);
@@ -40,11 +43,13 @@ pub(super) async fn add(
 
 /// Removes an upstream from a registry.
 pub(super) async fn remove(api: &Api, upstream: &str, registry: &str) -> Result<CommandOutput, ClientError> {
-    let Association { id, registry_id, upstream_id, .. } = association(api, upstream, registry).await?;
-    let action = format!("remove upstream {upstream_id} from registry {registry_id}");
+    let upstream = identify::<FullUpstream>(api, upstream).await?;
+    let registry = identify::<FullRegistry>(api, registry).await?;
+    let id = association(api, &upstream, &registry).await?;
+    let action = format!("remove upstream {upstream} from registry {registry}");
     api.delete(action, &format!("{LINKS}/{id}")).await?;
-    let text = format!("Removed upstream {upstream_id} from registry {registry_id}.\n");
-    Ok(CommandOutput::new(text, json!({"registry_id": registry_id, "upstream_id": upstream_id, "position": null})))
+    let text = format!("Removed upstream {upstream} from registry {registry}.\n");
+    Ok(CommandOutput::new(text, json!({"registry_id": registry.id, "upstream_id": upstream.id, "position": null})))
 }
 
 /// Moves an upstream in the lookup order of a registry.
@@ -54,43 +59,52 @@ pub(super) async fn move_to(
     position: i64,
     registry: &str,
 ) -> Result<CommandOutput, ClientError> {
-    let Association { id, registry_id, upstream_id, .. } = association(api, upstream, registry).await?;
-    let action = format!("move upstream {upstream_id} in registry {registry_id}");
+    let upstream = identify::<FullUpstream>(api, upstream).await?;
+    let registry = identify::<FullRegistry>(api, registry).await?;
+    let id = association(api, &upstream, &registry).await?;
+    let action = format!("move upstream {upstream} in registry {registry}");
     let fields = AssociationPosition { position };
-    Ok(positioned(api.change(action, Method::PATCH, &format!("{LINKS}/{id}"), &fields).await?))
+    Ok(positioned(&upstream, &registry, api.change(action, Method::PATCH, &format!("{LINKS}/{id}"), &fields).await?))
 }
 
-fn positioned(association: Received<Association>) -> CommandOutput {
-    let Association { registry_id, upstream_id, position, .. } = *association;
-    let text = format!("Upstream {upstream_id} is number {position} of registry {registry_id}.\n");
+fn positioned(upstream: &Identified, registry: &Identified, association: Received<Association>) -> CommandOutput {
+    let position = association.position;
+    let text = format!("Upstream {upstream} is number {position} of registry {registry}.\n");
     CommandOutput::new(text, association.into_json())
 }
 
-/// Finds the association of an upstream with a registry.
-async fn association(api: &Api, upstream: &str, registry: &str) -> Result<Association, ClientError> {
-    let registry: Received<FullRegistry> = find(api, registry).await?;
-    let upstream_id = number::<FullUpstream>(api, upstream).await?;
-    let found = registry.registry_upstreams.iter().find(|one| one.upstream_id == upstream_id);
+/// The ID of the association of an upstream with a registry.
+async fn association(api: &Api, upstream: &Identified, registry: &Identified) -> Result<u64, ClientError> {
+    let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
+    let found = registry.registry_upstreams.iter().find(|one| one.upstream_id == upstream.id);
     let absent = || FindError::Absent {
         kind: FullUpstream::KIND,
-        name: shown(upstream),
+        name: upstream.name.clone(),
         advice: " in that registry; see `roadstead registry show`".to_owned(),
     };
-    let found = found.ok_or_else(absent)?;
-    Ok(Association { id: found.id, registry_id: registry.id(), upstream_id, position: found.position })
+    Ok(found.ok_or_else(absent)?.id)
 }
 
-/// Lists the upstreams of a registry in lookup order.
-pub(crate) fn in_lookup_order(upstreams: &[UpstreamOfRegistry]) -> String {
-    const COLUMNS: [Column<UpstreamOfRegistry>; 5] = [
-        ("ORDER", |upstream| cell(upstream.registry_upstream.position)),
-        ("ID", |upstream| cell(upstream.common.id)),
-        ("NAME", |upstream| cell(&upstream.common.name)),
-        ("URL", |upstream| cell(&upstream.common.url)),
-        ("USER", |upstream| optional(upstream.common.username.as_ref())),
+/// Lists the upstreams of a registry in lookup order, with their failures: as text and as JSON.
+pub(in crate::client) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String, Value), ClientError> {
+    const COLUMNS: [NamedColumn<UpstreamOfRegistry>; 6] = [
+        ("ORDER", |upstream, _| cell(upstream.registry_upstream.position)),
+        ("ID", |upstream, _| cell(upstream.common.id)),
+        ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+        ("NAME", |upstream, _| cell(&upstream.common.name)),
+        ("URL", |upstream, _| cell(&upstream.common.url)),
+        ("USER", |upstream, _| optional(upstream.common.username.as_ref())),
     ];
+    let path = format!("{REGISTRIES}/{registry}/upstreams");
+    let upstreams: Received<Vec<UpstreamOfRegistry>> = api.get("list the registry's upstreams", &path, &[]).await?;
     if upstreams.is_empty() {
-        return "No upstreams: nothing can be pulled.\n".to_owned();
+        return Ok(("No upstreams: nothing can be pulled.\n".to_owned(), upstreams.into_json()));
     }
-    rows(&COLUMNS, upstreams)
+    let names = Names::of_groups(api).await?;
+    let all = names::all::<FullUpstream>(api).await?;
+    let labels = names.labels(&all);
+    let of_registry = all.iter().filter(|one| upstreams.iter().any(|listed| listed.common.id == one.id()));
+    let failures = of_registry.filter_map(|one| Some((names::name(&labels, one.id()), one.failure.as_ref()?)));
+    let text = rows(&names.columns(&COLUMNS), &upstreams) + &failure::paragraph(failures);
+    Ok((text, upstreams.into_json()))
 }

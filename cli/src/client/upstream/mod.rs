@@ -17,19 +17,18 @@ use std::time::Duration;
 use reqwest::Method;
 use roadstead_gateway::api::{
     ConnectionFields, ConnectionTest, FullRegistry, FullUpstream, FullUpstreamFields, Rule, RuleList,
-    UpstreamOfRegistry,
 };
 use serde_json::json;
 
 pub(super) use self::lookup_order::{LINKS_ACROSS_GROUPS, in_lookup_order};
 use self::settings::{PasswordArguments, Settings, connection};
 use super::api::{Api, Received};
-use super::find::{Named as _, find, number};
-use super::output::{Column, CommandOutput, cell, optional};
-use super::{ClientError, PlanError, rules};
+use super::find::{Named as _, find, identify, number};
+use super::names::{NamedColumn, Names, argument};
+use super::output::{CommandOutput, cell, optional, yes_or_no};
+use super::{ClientError, PlanError, failure, rules};
 use crate::written::{DurationText, UNKNOWN};
 
-const REGISTRIES: &str = "/api/v4/virtual_registries/container/registries";
 const UPSTREAMS: &str = "/api/v4/virtual_registries/container/upstreams";
 
 #[derive(Debug, clap::Subcommand)]
@@ -209,23 +208,24 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
             let path = format!("{}/{registry}/upstreams", FullRegistry::PATH);
             let created: Received<FullUpstream> =
                 api.change("create the upstream", Method::POST, &path, &fields).await?;
-            let next = format!("\nNext: roadstead upstream test {}\n", created.id());
-            CommandOutput::one(&COLUMNS, created).and(&next)
+            let name = identify::<FullUpstream>(api, &created.id().to_string()).await?.name;
+            shown(api, created).await?.and(&format!("\nNext: roadstead upstream test {}\n", argument(&name)))
         }
         Task::Update { upstream, mut fields } => {
-            let upstream = number::<FullUpstream>(api, &upstream).await?;
+            let upstream = identify::<FullUpstream>(api, &upstream).await?;
             let credentials = &mut fields.common.connection;
             if credentials.password.is_some() && credentials.username.is_none() {
-                let stored: Received<FullUpstream> = find(api, &upstream.to_string()).await?;
-                credentials.username = Some(stored.common.username.clone().ok_or(ClientError::NoUsername(upstream))?);
+                let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
+                credentials.username =
+                    Some(stored.common.username.clone().ok_or_else(|| ClientError::NoUsername(upstream.to_string()))?);
             }
-            let path = format!("{}/{upstream}", FullUpstream::PATH);
+            let path = format!("{}/{}", FullUpstream::PATH, upstream.id);
             let changed = api.change(format!("change upstream {upstream}"), Method::PATCH, &path, &fields).await?;
-            CommandOutput::one(&COLUMNS, changed)
+            shown(api, changed).await?
         }
         Task::Test { upstream, fields } => {
-            let upstream = number::<FullUpstream>(api, &upstream).await?;
-            let path = format!("{UPSTREAMS}/{upstream}/test");
+            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            let path = format!("{UPSTREAMS}/{}/test", upstream.id);
             let test: Received<ConnectionTest> =
                 api.change(format!("test upstream {upstream}"), Method::POST, &path, &fields).await?;
             let error = (!test.success).then(|| optional(test.result.as_ref()));
@@ -235,8 +235,8 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
             return error.map_or(Ok(()), |error| Err(ClientError::ConnectionTest(error)));
         }
         Task::Rules { upstream, rules } => {
-            let upstream = number::<FullUpstream>(api, &upstream).await?;
-            let path = format!("{}/{upstream}/rules", FullUpstream::PATH);
+            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            let path = format!("{}/{}/rules", FullUpstream::PATH, upstream.id);
             rules::output(match rules {
                 None => api.get(format!("show the rules of upstream {upstream}"), &path, &[]).await?,
                 Some(rules) => {
@@ -254,15 +254,20 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
     Ok(match command {
         Command::List { group: _, registry: Some(registry) } => {
             let registry = number::<FullRegistry>(api, &registry).await?;
-            let path = format!("{REGISTRIES}/{registry}/upstreams");
-            let upstreams: Received<Vec<UpstreamOfRegistry>> =
-                api.get(format!("list the upstreams of registry {registry}"), &path, &[]).await?;
-            CommandOutput::new(in_lookup_order(&upstreams), upstreams.into_json())
+            let (text, json) = in_lookup_order(api, registry).await?;
+            CommandOutput::new(text, json)
         }
         Command::List { group, registry: None } => {
             let query: Vec<_> = group.iter().map(|group| ("group_id", group.as_str())).collect();
             let all = api.list("list upstreams", FullUpstream::PATH, &query, usize::MAX).await?;
-            CommandOutput::list(&COLUMNS, all, "No upstreams; create one with `roadstead upstream add`.")
+            let names = Names::of_groups(api).await?.with_registries(api).await?;
+            let failures = failures(api, &all).await?;
+            CommandOutput::list(
+                &names.columns(&COLUMNS),
+                all,
+                "No upstreams; create one with `roadstead upstream add`.",
+            )
+            .and(&failures)
         }
         Command::Show { upstream } => {
             let upstream: Received<FullUpstream> = find(api, &upstream).await?;
@@ -270,17 +275,17 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
                 [] => String::new(),
                 rules => format!("\n{}", rules::table(rules)),
             };
-            CommandOutput::one(&COLUMNS, upstream).and(&rules)
+            shown(api, upstream).await?.and(&rules)
         }
         Command::Delete { upstream } => {
-            let upstream = number::<FullUpstream>(api, &upstream).await?;
-            api.delete(format!("delete upstream {upstream}"), &format!("{UPSTREAMS}/{upstream}")).await?;
-            CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream}))
+            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            api.delete(format!("delete upstream {upstream}"), &format!("{UPSTREAMS}/{}", upstream.id)).await?;
+            CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream.id}))
         }
         Command::Purge { upstream } => {
-            let upstream = number::<FullUpstream>(api, &upstream).await?;
-            api.delete(format!("purge upstream {upstream}"), &format!("{UPSTREAMS}/{upstream}/cache")).await?;
-            CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream}))
+            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            api.delete(format!("purge upstream {upstream}"), &format!("{UPSTREAMS}/{}/cache", upstream.id)).await?;
+            CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }
         Command::Link { upstream, registry, open_shared_upstreams } => {
             lookup_order::add(api, &upstream, &registry, open_shared_upstreams).await?
@@ -295,22 +300,39 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
     })
 }
 
-const COLUMNS: [Column<FullUpstream>; 12] = [
-    ("ID", |upstream| cell(upstream.common.id)),
-    ("GROUP", |upstream| cell(upstream.common.group_id)),
-    ("NAME", |upstream| cell(&upstream.common.name)),
-    ("URL", |upstream| cell(&upstream.common.url)),
-    ("STANDS FOR", |upstream| optional(upstream.stands_for.as_ref())),
-    ("USER", |upstream| optional(upstream.common.username.as_ref())),
-    ("REGISTRIES", |upstream| joined(upstream.registry_upstreams.iter().map(|one| one.registry_id))),
-    ("FRESH", |upstream| match upstream.validity_seconds {
+async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result<CommandOutput, ClientError> {
+    let names = Names::of_groups(api).await?.with_registries(api).await?;
+    let failures = failures(api, std::slice::from_ref(&upstream)).await?;
+    Ok(CommandOutput::one(&names.columns(&COLUMNS), upstream).and(&failures))
+}
+
+async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<String, ClientError> {
+    if upstreams.iter().all(|upstream| upstream.failure.is_none()) {
+        return Ok(String::new());
+    }
+    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+    Ok(failure::paragraph(upstreams.iter().filter_map(|one| Some((names.upstream(one.id()), one.failure.as_ref()?)))))
+}
+
+const COLUMNS: [NamedColumn<FullUpstream>; 13] = [
+    ("ID", |upstream, _| cell(upstream.common.id)),
+    ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+    ("NAME", |upstream, _| cell(&upstream.common.name)),
+    ("FAILS", |upstream, _| yes_or_no(upstream.failure.is_some())),
+    ("URL", |upstream, _| cell(&upstream.common.url)),
+    ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
+    ("USER", |upstream, _| optional(upstream.common.username.as_ref())),
+    ("REGISTRIES", |upstream, names| {
+        joined(upstream.registry_upstreams.iter().map(|one| names.registry(one.registry_id)))
+    }),
+    ("FRESH", |upstream, _| match upstream.validity_seconds {
         0 => "forever".to_owned(),
         seconds => DurationText(Duration::from_secs(seconds)).to_string(),
     }),
-    ("ON ERROR", |upstream| cell(upstream.on_error)),
-    ("ON 404", |upstream| cell(upstream.on_not_found)),
-    ("OWNS", |upstream| joined(&upstream.owns)),
-    ("RULES", |upstream| upstream.rules.len().to_string()),
+    ("ON ERROR", |upstream, _| cell(upstream.on_error)),
+    ("ON 404", |upstream, _| cell(upstream.on_not_found)),
+    ("OWNS", |upstream, _| joined(&upstream.owns)),
+    ("RULES", |upstream, _| upstream.rules.len().to_string()),
 ];
 
 fn joined(items: impl IntoIterator<Item = impl Display>) -> String {

@@ -3,6 +3,8 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
+use roadstead_loadtest::registry::{Auth, Credentials};
+
 use super::console::{CommandOutput, Console, said};
 use crate::process::command;
 use crate::world::{REPOSITORY, TAG};
@@ -68,7 +70,7 @@ async fn doctor_prints_missing_configuration() {
     for part in [
         "ok  server",
         "ok  token",
-        "ok  registry  registry 1 `default` has 1 upstreams; pulls need no token",
+        "ok  registry  registry `default` has 1 upstreams; pulls need no token",
         "--  docker",
         "For docker, add to /etc/docker/daemon.json:",
     ] {
@@ -128,7 +130,7 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
     let told = console.doctor(&[]);
     assert_eq!(told.code, Some(1), "{told:?}");
     assert!(
-        told.out.contains("NO  containerd  its `hosts.toml` sends pulls of docker.io to Roadstead, but registry 1 has no such upstream"),
+        told.out.contains("NO  containerd  its `hosts.toml` sends pulls of docker.io to Roadstead, but registry `default` has no such upstream"),
         "{told:?}"
     );
 
@@ -146,29 +148,66 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
     let told = console.doctor(&["--registry", "ci"]);
     assert!(
         told.out.contains(
-            "--  containerd  its `hosts.toml` uses the registry of `serve --mirror-registry`, which is not 2"
+            "--  containerd  its `hosts.toml` uses the registry of `serve --mirror-registry`, which is not `ci`"
         ),
         "{told:?}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_no_error_for_data_that_a_reader_cannot_access() {
+async fn doctor_verifies_a_pull_from_a_shared_upstream_with_the_token_of_a_reader() {
     let console = Console::new().await;
     console.world.pull(&console.roadstead, TAG).await;
-    console.world.until_recorded(&console.roadstead).await;
-    let token = console.json(&["token", "create", "eyes", "--role", "reader"]);
-    let image = format!("{REPOSITORY}:{TAG}");
-    let pulls = |has: &str| {
-        let head = format!("/usr/bin/env -i /usr/bin/curl -fsSI -o /dev/null '{}'", console.manifest());
-        console.install("docker", &format!("if [ $1 = image ]; then {has}; exit; fi\n{head}"));
-        let mut command = console.with_test_environment(console.command(&["doctor", "--pull", &image]));
+    console.does(&["registry", "create", "ci", "--group", "team-a"]);
+    console.does(&["upstream", "link", "1", "--registry", "ci"]);
+    let token = console.json(&["token", "create", "eyes", "--group", "team-a", "--role", "reader"]);
+    // A client that has the image only resolves the tag.
+    let manifest = console.manifest().replace("/container/1/", "/container/2/");
+    console.install("docker", &format!("/usr/bin/env -i /usr/bin/curl -fsSI -o /dev/null '{manifest}'"));
+    let as_reader = |args: &[&str]| {
+        let mut command = console.with_test_environment(console.command(args));
         command.env("ROADSTEAD_TOKEN", token["token"].as_str().unwrap());
         said(command)
     };
-    let told = pulls("echo sha256:1");
+    let image = format!("{REPOSITORY}:{TAG}");
+    let explained = as_reader(&["cache", "explain", &image]).out;
+    assert!(explained.contains("belongs to another group") && !explained.contains("not stored"), "{explained}");
+    let told = as_reader(&["doctor", "--pull", &image]);
     assert_eq!(told.code, Some(0), "{told:?}");
-    assert!(told.out.contains("--  pull") && told.out.contains("the client had the image already"), "{told:?}");
+    assert!(told.out.contains("ok  pull") && told.out.contains("was served by Roadstead"), "{told:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_commands_say_that_an_upstream_refuses_its_password() {
+    let console = Console::new().await;
+    console.world.upstream.set_auth(Auth::Basic(Credentials::new("robot", "right")));
+    let password = console.world.write("password", "wrong");
+    console.does(&["upstream", "update", "1", "--name", "hub", "--username", "robot", "--password-file", &password]);
+    console.does(&["registry", "create", "ci", "--group", "team-a"]);
+    console.does(&["upstream", "add", "hub", "http://127.0.0.1:1", "--registry", "ci"]);
+    assert_eq!(reqwest::get(console.manifest()).await.unwrap().status(), 502);
+
+    let sentence = "upstream `default/hub` fails: refused the stored credentials (401 Unauthorized)";
+    let told = console.doctor(&[]);
+    assert_eq!(told.code, Some(1), "{told:?}");
+    assert!(told.out.contains(&format!("NO  upstream  {sentence}")), "{told:?}");
+    for args in [
+        &["upstream", "list"][..],
+        &["upstream", "list", "--registry", "default"],
+        &["upstream", "show", "default/hub"],
+        &["registry", "show", "default"],
+        &["cache", "explain", "never/pulled:1"],
+    ] {
+        let told = console.does(args);
+        assert!(told.contains(sentence), "{args:?}: {told}");
+    }
+    console.roadstead.logged("upstream=default/hub");
+    let metrics = console.world.metrics(&console.roadstead).await;
+    assert!(
+        metrics.contains(r#"roadstead_upstream_credentials_refused{group="default",upstream="hub"} 1"#),
+        "{metrics}"
+    );
+    assert_eq!(console.doctor(&["--registry", "ci"]).code, Some(0), "another registry does not use it");
 }
 
 #[tokio::test(flavor = "multi_thread")]

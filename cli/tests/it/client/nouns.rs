@@ -12,7 +12,7 @@ use crate::world::{REPOSITORY, TAG};
 async fn a_registry_is_created_changed_and_deleted() {
     let console = Console::new().await;
     let made = console.does(&["registry", "create", "ci", "--description", "for jobs", "--anonymous-pull", "true"]);
-    assert!(made.contains("Next: roadstead upstream add NAME URL --registry 2"), "{made}");
+    assert!(made.contains("Next: roadstead upstream add NAME URL --registry ci"), "{made}");
     let listed = console.json(&["registry", "list"]);
     assert_eq!(listed[1]["name"], "ci");
     assert!(console.does(&["registry", "list"]).lines().any(|line| line.contains("ci") && line.contains("for jobs")));
@@ -24,7 +24,7 @@ async fn a_registry_is_created_changed_and_deleted() {
         (&2.into(), &false.into(), &"for jobs".into())
     );
     console.does(&["registry", "purge", "2"]);
-    assert_eq!(console.does(&["registry", "delete", "nightly"]), "Deleted registry 2.\n");
+    assert_eq!(console.does(&["registry", "delete", "nightly"]), "Deleted registry `nightly`.\n");
     let absent = console.fails(1, &["registry", "show", "nightly"]);
     assert!(absent.contains("there is no registry `nightly`; see `roadstead registry list`"), "{absent}");
     assert!(console.fails(1, &["registry", "show", "2"]).contains("registry `2` does not exist"));
@@ -54,7 +54,7 @@ async fn upstreams_are_added_ordered_and_linked() {
     assert_eq!(names(), ["local", "second"]);
     assert_eq!(
         console.does(&["upstream", "move", "second", "1", "--registry", "1"]),
-        "Upstream 2 is number 1 of registry 1.\n"
+        "Upstream `second` is number 1 of registry `default`.\n"
     );
     assert_eq!(names(), ["second", "local"]);
     let shown = console.does(&["upstream", "show", "second"]);
@@ -251,7 +251,7 @@ async fn commands_use_the_group_of_the_token() {
     assert_eq!(console.json(&["registry", "show", "mine"])["group_id"], token["group_id"]);
     let several = theirs(&["cache", "explain", "library/demo"]);
     assert!(
-        several.err.contains("there are several registries: 2 `first`, 3 `mine`; select one with --registry"),
+        several.err.contains("there are several registries: `first`, `mine`; select one with --registry"),
         "{several:?}"
     );
 }
@@ -303,4 +303,26 @@ async fn a_signing_key_is_renewed_and_the_old_one_retired() {
     let listed = console.json(&["key", "signing"]);
     let signs = |at: usize| (listed[at]["id"].clone(), listed[at]["signs"].clone());
     assert_eq!((signs(0), signs(1)), ((1.into(), false.into()), (2.into(), true.into())), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outputs_have_names_and_only_those_that_the_token_may_see() {
+    let console = Console::new().await;
+    console.does(&["upstream", "update", "1", "--name", "hub"]);
+    console.does(&["registry", "create", "ci", "--group", "team-a"]);
+    let added = console.does(&["upstream", "add", "hub", "http://127.0.0.1:1", "--registry", "ci"]);
+    assert!(added.contains("Next: roadstead upstream test team-a/hub\n"), "{added}");
+    let token = console.json(&["token", "create", "lead", "--group", "team-a", "--role", "maintainer"]);
+    for noun in ["registry", "upstream", "token"] {
+        assert!(console.does(&[noun, "list"]).contains(" team-a "), "{noun}");
+    }
+    assert!(console.does(&["upstream", "show", "2"]).contains("REGISTRIES  ci\n"));
+    assert_eq!(console.does(&["upstream", "purge", "2"]), "Deleted the cache of upstream `team-a/hub`.\n");
+
+    let mut of_team = console.command(&["upstream", "purge", "2"]);
+    of_team.env("ROADSTEAD_TOKEN", token["token"].as_str().unwrap());
+    assert_eq!(super::console::said(of_team).out, "Deleted the cache of upstream `hub`.\n");
+
+    console.world.pull(&console.roadstead, TAG).await;
+    console.until(|| console.does(&["cache", "du"]).contains("upstream default/hub")).await;
 }

@@ -1,8 +1,12 @@
 //! Three nodes and two gateways.
 
+use std::time::{Duration, Instant};
+
+use roadstead_loadtest::registry::Fault;
+
 use super::world::Cluster;
-use crate::process::{Roadstead, refused};
-use crate::world::TAG;
+use crate::process::{Roadstead, command, refused};
+use crate::world::{REPOSITORY, TAG};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_and_two_gateways_serve_one_image_downloaded_once() {
@@ -99,4 +103,30 @@ async fn a_gateway_with_another_key_does_not_start() {
     assert!(told.contains("upstream `guarded` cannot be opened with the key of ROADSTEAD_SECRET_KEY"), "{said}");
     assert!(!said.contains("hunter2"), "{said}");
     node.process.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_explains_a_pull_that_has_just_failed_at_another_one() {
+    const ADMIN: &str = "rst_1111111111111111111111111111111111111111111111111111111111111111";
+    let cluster = Cluster::new().await;
+    let node = cluster.create();
+    let [here, there] = ["gw-a", "gw-b"].map(|name| {
+        let mut command = cluster.gateway(name, &[&node]);
+        command.env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
+        Roadstead::start(command)
+    });
+    cluster.world.upstream.set_faults([Fault::status(500, "UNKNOWN").on_manifests()]);
+    assert_eq!(cluster.world.get(&there, &format!("manifests/{TAG}")).await.status(), 502);
+
+    let image = format!("{REPOSITORY}:{TAG}");
+    // The audit log of the other gateway arrives after a minute.
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let mut explain = command(&cluster.world.path(""), &["cache", "explain", &image, "--url", &here.url]);
+        let said = String::from_utf8(explain.env("ROADSTEAD_TOKEN", ADMIN).output().unwrap().stdout).unwrap();
+        if said.contains("at gateway gw-b)") && said.contains("upstream `local` fails: responded with 500") {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{said}");
+    }
 }

@@ -19,7 +19,9 @@ use super::pullers::who_may_pull;
 use super::recent_pulls::last_failure;
 use super::stored_images::{self, ImageContent};
 use super::upstreams::failure;
-use crate::api::{self, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, Rule, Time, UNKNOWN_NAMESPACE, Verdict};
+use crate::api::{
+    self, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, Rule, Time, UNKNOWN_NAMESPACE, Verdict,
+};
 use crate::auth::Principal;
 use crate::manage::endpoint::Endpoint;
 use crate::manage::error::ApiError;

@@ -10,6 +10,7 @@ use roadstead_proto::domain::upstream::UpstreamSettings;
 use super::super::ClientError;
 use super::super::api::Api;
 use super::super::find::Named as _;
+use super::super::names;
 use super::super::output::{cell, seconds};
 use super::super::runtimes::HUB;
 use super::Check;
@@ -21,7 +22,7 @@ const REFUSALS_READ: usize = 100;
 
 /// The upstreams of a registry, in no order. Empty if they cannot be read, which another check reports.
 pub(super) async fn upstreams(api: &Api, registry: &FullRegistry) -> Vec<UpstreamSettings> {
-    let all = api.list::<FullUpstream>("list upstreams", FullUpstream::PATH, &[], usize::MAX).await;
+    let all = names::all::<FullUpstream>(api).await;
     let is_linked =
         |upstream: &&FullUpstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id());
     all.iter().flat_map(|all| all.iter()).filter(is_linked).filter_map(FullUpstream::naming).collect()

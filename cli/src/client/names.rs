@@ -1,0 +1,137 @@
+//! The names that commands print for the IDs in responses.
+//!
+//! They come from the lists that the token may read. So a name gets its group only if it repeats among those, and the names of
+//! other groups stay unknown.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use roadstead_gateway::api::{FullRegistry, FullUpstream, Group};
+use roadstead_proto::domain::label::Label;
+use serde::de::DeserializeOwned;
+
+use super::api::{Api, ApiError, Received};
+use super::output::cell;
+use crate::written::{shell_word, shown};
+
+/// An object that commands accept by number or name.
+pub(super) trait Named: DeserializeOwned {
+    const KIND: &'static str;
+    /// API path of the list.
+    const PATH: &'static str;
+
+    fn id(&self) -> u64;
+    fn group(&self) -> u64;
+    fn name(&self) -> &str;
+}
+
+impl Named for FullRegistry {
+    const KIND: &'static str = "registry";
+    const PATH: &'static str = "/api/v1/registries";
+
+    fn id(&self) -> u64 {
+        self.common.id
+    }
+
+    fn group(&self) -> u64 {
+        self.common.group_id
+    }
+
+    fn name(&self) -> &str {
+        &self.common.name
+    }
+}
+
+impl Named for FullUpstream {
+    const KIND: &'static str = "upstream";
+    const PATH: &'static str = "/api/v1/upstreams";
+
+    fn id(&self) -> u64 {
+        self.common.id
+    }
+
+    fn group(&self) -> u64 {
+        self.common.group_id
+    }
+
+    fn name(&self) -> &str {
+        &self.common.name
+    }
+}
+
+/// Heading and cell text of a column that may show names.
+pub(super) type NamedColumn<T> = (&'static str, fn(&T, &Names) -> String);
+
+/// The names of groups, and those of registries and upstreams if they were added. An unknown object is shown by its number.
+#[derive(Debug, Default)]
+pub(super) struct Names {
+    groups: HashMap<u64, String>,
+    registries: HashMap<u64, Label>,
+    upstreams: HashMap<u64, Label>,
+}
+
+impl Names {
+    pub(super) fn new(groups: &[Group]) -> Self {
+        Self { groups: groups.iter().map(|group| (group.id, group.path.clone())).collect(), ..Self::default() }
+    }
+
+    pub(super) async fn of_groups(api: &Api) -> Result<Self, ApiError> {
+        let groups: Received<Vec<Group>> = api.list("list groups", "/api/v1/groups", &[], usize::MAX).await?;
+        Ok(Self::new(&groups))
+    }
+
+    pub(super) async fn with_registries(self, api: &Api) -> Result<Self, ApiError> {
+        Ok(Self { registries: self.labels(&all::<FullRegistry>(api).await?), ..self })
+    }
+
+    pub(super) async fn with_upstreams(self, api: &Api) -> Result<Self, ApiError> {
+        Ok(Self { upstreams: self.labels(&all::<FullUpstream>(api).await?), ..self })
+    }
+
+    /// The labels of all objects of a kind, by ID.
+    pub(super) fn labels<T: Named>(&self, all: &[T]) -> HashMap<u64, Label> {
+        let path = |one: &T| self.groups.get(&one.group()).map_or("", String::as_str);
+        Label::of_all(&all.iter().map(|one| (one.id(), path(one), one.name())).collect::<Vec<_>>())
+    }
+
+    pub(super) fn group(&self, id: u64) -> String {
+        self.groups.get(&id).map_or_else(|| cell(id), cell)
+    }
+
+    pub(super) fn registry(&self, id: u64) -> String {
+        name(&self.registries, id)
+    }
+
+    pub(super) fn upstream(&self, id: u64) -> String {
+        name(&self.upstreams, id)
+    }
+
+    pub(super) fn known_upstream(&self, id: u64) -> Option<String> {
+        self.upstreams.contains_key(&id).then(|| self.upstream(id))
+    }
+
+    /// Columns that use these names.
+    pub(super) fn columns<T>(&self, columns: &[NamedColumn<T>]) -> Vec<(&'static str, impl Fn(&T) -> String)> {
+        columns.iter().map(|&(head, text)| (head, move |item: &T| text(item, self))).collect()
+    }
+}
+
+/// All objects of a kind that the token may see.
+pub(super) async fn all<T: Named>(api: &Api) -> Result<Received<Vec<T>>, ApiError> {
+    api.list(format!("list each {}", T::KIND), T::PATH, &[], usize::MAX).await
+}
+
+/// The name of an object, in a form that commands accept.
+pub(super) fn name(labels: &HashMap<u64, Label>, id: u64) -> String {
+    match labels.get(&id) {
+        // Commands take digits for a number.
+        Some(label) if label.name.parse::<u64>().is_ok() => shown(&label.with_group()),
+        Some(label) => cell(label),
+        None => cell(id),
+    }
+}
+
+/// A name as an argument of a suggested command.
+pub(super) fn argument(name: &str) -> String {
+    shell_word(Path::new(name))
+}
