@@ -46,7 +46,11 @@ struct ListedEntry {
 const COLUMNS: [Column<ListedEntry>; 7] = [
     ("UPSTREAM", |listed| cell(&listed.upstream)),
     ("PATH", |listed| cell(&listed.entry.relative_path)),
-    ("SIZE", |listed| size(listed.entry.size)),
+    ("SIZE", |listed| match listed.entry.size {
+        // A tag outlasts the eviction of its manifest.
+        0 if listed.entry.relative_path.contains("/manifests/") => "not stored".to_owned(),
+        bytes => size(bytes),
+    }),
     ("PULLS", |listed| cell(listed.entry.downloads_count)),
     ("PULLED", |listed| time_or(listed.entry.downloaded_at.as_ref(), UNKNOWN)),
     ("CHECKED", |listed| time(&listed.entry.upstream_checked_at)),

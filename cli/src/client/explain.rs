@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use roadstead_gateway::api::{ExplainedUpstream, Explanation, Freshness, PermittedPuller, StoredImage, Verdict};
+use roadstead_gateway::api::{
+    Deletion, ExplainedUpstream, Explanation, Freshness, PermittedPuller, StoredImage, Verdict,
+};
 
 use super::failure;
 use super::names::{NamedColumn, Names};
@@ -128,7 +130,12 @@ fn freshness(explained: &Explanation, names: &Names) -> String {
                 format!("cached, but `{}` precedes its upstream and is asked first", name(first, names))
             }
             _ if is_hidden(explained) => "not shown for an upstream of another group".to_owned(),
-            Some(_) => "not cached: the upstreams are asked in order".to_owned(),
+            Some(_) => match &explained.deletion {
+                Some(Deletion { at, by }) => {
+                    format!("deleted by {} at {}: the upstreams are asked in order", cell(by), seconds(at))
+                }
+                None => "not cached: the upstreams are asked in order".to_owned(),
+            },
             None => "not cached, and no upstream may have it".to_owned(),
         },
     }

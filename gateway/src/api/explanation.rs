@@ -52,6 +52,18 @@ pub struct Explanation {
     pub who_may_pull: Option<Vec<PermittedPuller>>,
     /// The last failed request of the past 24 hours for the image or one of its blobs; null below the maintainer role.
     pub last_failure: Option<FailedPull>,
+    /// Who deleted the image from the cache in the past 24 hours, if it is still absent; null below the maintainer role.
+    pub deletion: Option<Deletion>,
+}
+
+/// The deletion of an image from the cache.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Deletion {
+    /// When it was deleted.
+    #[schemars(extend("format" = "date-time"))]
+    pub at: String,
+    /// The principal, such as `token:admin`.
+    pub by: String,
 }
 
 /// How much of an image is in the object store of this region.

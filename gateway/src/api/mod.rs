@@ -64,8 +64,8 @@ pub use cleanup_policy::{CleanupPolicy, CleanupPolicyFields, CleanupRun, Cleanup
 pub use connection_test::ConnectionTest;
 pub use expiry::Expiry;
 pub use explanation::{
-    DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Freshness, PermittedPuller, Pulled,
-    PulledQuery, StoredImage, Verdict,
+    DecidingRule, Deletion, ExplainedUpstream, Explanation, ExplanationQuery, FailedPull, Freshness, PermittedPuller,
+    Pulled, PulledQuery, StoredImage, Verdict,
 };
 pub use gitlab::{GitLab, GitLabFields, ProjectRule};
 pub use group::{Group, GroupName, GroupQuery};

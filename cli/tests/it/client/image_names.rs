@@ -33,6 +33,7 @@ async fn all_commands_accept_all_names_of_an_image() {
         console.until(|| console.does(&search).contains("local     library/nginx/manifests/1.27")).await;
         assert!(run("explain").contains(image.digest()), "{name:?}");
         run("delete");
+        assert!(run("explain").contains("deleted by token:admin at"), "{name:?}");
         assert_eq!(console.does(&["cache", "list"]), "Nothing is cached.\n", "{name:?}");
     }
 }

@@ -223,6 +223,7 @@ class Explanation(TypedDict):
     needs_token: bool
     who_may_pull: Optional[List[Dict[str, Any]]]
     last_failure: Optional[Dict[str, Any]]
+    deletion: Optional[Dict[str, Any]]
 
 
 class Pulled(TypedDict):

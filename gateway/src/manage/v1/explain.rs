@@ -16,7 +16,7 @@ use roadstead_proto::domain::rule;
 use roadstead_proto::domain::upstream::Upstream;
 
 use super::pullers::who_may_pull;
-use super::recent_pulls::last_failure;
+use super::recent_pulls::{last_deletion, last_failure};
 use super::stored_images::{self, ImageContent};
 use super::upstreams::failure;
 use crate::api::{
@@ -97,6 +97,9 @@ async fn explain(call: Call, ExplanationQuery { registry_id, image }: Explanatio
         last_failure,
         ..explained
     };
+    if may_see && body.upstreams.iter().all(|upstream| !upstream.cached && !upstream.evicted) {
+        body.deletion = last_deletion(&call, registry.group, &repository, &reference).await;
+    }
     let failing = call.manage.failures.sources();
     for explained in &mut body.upstreams {
         let upstream = view.upstream(UpstreamId(explained.id));
@@ -312,6 +315,7 @@ impl Findings<'_> {
             needs_token: true,
             who_may_pull: None,
             last_failure: None,
+            deletion: None,
         }
     }
 

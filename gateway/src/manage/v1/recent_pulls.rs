@@ -1,15 +1,15 @@
-//! Recent pulls of an image: the last one that failed, for X1, and whether one succeeded (X2).
+//! Recent pulls of an image: the last one that failed, for X1, and whether one succeeded (X2). Also its deletion, for X1.
 
 use std::time::Duration;
 
-use roadstead_proto::domain::image::RepositoryName;
+use roadstead_proto::domain::image::{Reference, RepositoryName};
 use roadstead_proto::domain::image_reference::ImageReference;
 use roadstead_proto::domain::limits;
-use roadstead_proto::domain::registry::RegistryId;
+use roadstead_proto::domain::registry::{GroupId, RegistryId};
 use roadstead_proto::domain::time::Timestamp;
 
 use super::audit::read_error;
-use crate::api::{FailedPull, Pulled, PulledQuery};
+use crate::api::{Deletion, FailedPull, Pulled, PulledQuery};
 use crate::audit::read::{AuditFilter, AuditSearch, RecordKind};
 use crate::audit::record::RecordBody;
 use crate::iso8601;
@@ -97,4 +97,24 @@ pub(super) async fn last_failure(
     });
     // The texts of times have one length, so they sort like the times.
     reported.chain(audited).max_by(|one, other| one.at.cmp(&other.at))
+}
+
+/// The last deletion of an image from the cache of one of the group's upstreams, from the audit log.
+pub(super) async fn last_deletion(
+    call: &Call,
+    group: GroupId,
+    repository: &RepositoryName,
+    reference: &Reference,
+) -> Option<Deletion> {
+    let now = call.manage.clock.now();
+    let filter = AuditFilter { kind: Some(RecordKind::Change), group: Some(group.0), ..AuditFilter::default() };
+    let query =
+        AuditSearch { from: now.before(FAILURES_OF), to: Timestamp(now.0 + 1), filter, skip: 0, take: RECORDS_MAX };
+    let read = tokio::time::timeout(LOOK_FOR, call.manage.audit_reader.read(call.caller.group, &query)).await;
+    let name = Some(format!("{repository}/{reference}"));
+    let record = read.ok()?.ok()?.records.into_iter().find(|record| {
+        matches!(&record.body, RecordBody::Change(change)
+            if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name == name)
+    })?;
+    Some(Deletion { by: record.principal.short(), at: record.at })
 }
