@@ -101,7 +101,7 @@ pub(crate) enum ApiError {
     #[error("cannot {action}: {url} requires a token{advice}")]
     Unauthorized { action: String, url: String, advice: String },
     #[error(
-        "cannot {action}: the token's role is too low; use a token with a higher role, see `roadstead token create --help`"
+        "cannot {action}: the token's role is too low; changes need a maintainer, and tokens, keys and groups an admin; see `roadstead token create --help`"
     )]
     Forbidden { action: String },
     #[error("cannot {action}: {missing}")]

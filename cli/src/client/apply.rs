@@ -99,7 +99,11 @@ pub(super) async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> 
         ));
         return Err(error.into());
     }
-    say(answer(&plan, true, "Done.\n"));
+    let mut last = "Done.\n".to_owned();
+    if plan.creates_registries() {
+        last += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";
+    }
+    say(answer(&plan, true, &last));
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use super::find::{self, Named as _};
 use super::image_list::without_pull_command;
 use super::names::{NamedColumn, Names};
 use super::output::{CommandOutput, cell, optional, rows, size, time};
-use super::{ClientError, cache_entries, explain, maintenance, warm};
+use super::{ClientError, cache_entries, explain, maintenance, sharing, warm};
 use crate::written::{STORE_SIZE_MIN, SizeText};
 
 #[derive(Debug, clap::Subcommand)]
@@ -89,7 +89,7 @@ pub(super) async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)
             query.extend(group.iter().map(|group| ("group_id", group.as_str())));
             let storage: Received<Storage> = api.get("show the space in use", "/api/v1/storage", &query).await?;
             let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
-            CommandOutput::new(space(&storage, &names), storage.into_json())
+            CommandOutput::new(space(&storage, &names), storage.into_json()).and(&sharing::note(api).await?)
         }
         Command::Explain { image, registry } => {
             let words = image.join(" ");
@@ -99,7 +99,7 @@ pub(super) async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)
             let query = [("registry_id", &*registry.id().to_string()), ("image", image)];
             let explanation: Received<Explanation> =
                 api.get(format!("explain {image}"), "/api/v1/explain", &query).await?;
-            let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+            let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
             CommandOutput::new(explain::text(&explanation, &names), explanation.into_json())
         }
     });
@@ -114,7 +114,7 @@ fn space(storage: &Storage, names: &Names) -> String {
         ("OBJECTS", |usage, _| cell(usage.objects)),
         ("LAST USED", |usage, _| time(&usage.last_used_at)),
         ("OF", |usage, names| match (usage.registry_id, usage.upstream_id) {
-            (Some(id), _) => format!("registry {}", names.registry(id)),
+            (Some(id), _) => format!("registry {}, upstreams of {}", names.registry(id), names.group(usage.group_id)),
             (None, Some(id)) => format!("upstream {}", names.upstream(id)),
             (None, None) => format!("group {}", names.group(usage.group_id)),
         }),

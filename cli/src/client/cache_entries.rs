@@ -11,11 +11,11 @@ use roadstead_proto::domain::upstream::UpstreamSettings;
 use roadstead_proto::state::entry_id::{entry_id, entry_of_id};
 use serde_json::json;
 
-use super::ClientError;
 use super::api::{Api, Received, segment};
 use super::find::{self, Named as _};
 use super::names::Names;
 use super::output::{Column, CommandOutput, cell, rows, size, time, time_or};
+use super::{ClientError, progress, sharing};
 use crate::written::UNKNOWN;
 
 const UPSTREAMS: &str = "/api/v4/virtual_registries/container/upstreams";
@@ -60,7 +60,10 @@ const COLUMNS: [Column<ListedEntry>; 7] = [
 pub(super) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, ClientError> {
     let ListFlags { upstream, search, reserved, limit } = flags;
     let mut upstreams = match &upstream {
-        Some(name) => vec![find::find::<FullUpstream>(api, name).await?.into_value()],
+        Some(name) => {
+            let id = sharing::own_upstream(api, name).await?.id;
+            vec![find::find::<FullUpstream>(api, &id.to_string()).await?.into_value()]
+        }
         None => api.list("list upstreams", FullUpstream::PATH, &[], usize::MAX).await?.into_value(),
     };
     let search = search.as_deref().map(|search| api.without_own_host(search));
@@ -108,6 +111,9 @@ pub(super) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
             cell(upstream)
         );
     }
+    if upstream.is_none() {
+        text += &sharing::note(api).await?;
+    }
     Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect()))
 }
 
@@ -143,6 +149,10 @@ pub(super) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOut
         say(CommandOutput::new(text, json!({ "deleted": deleted })));
     }
     ended?;
+    let note = sharing::note(api).await?;
+    if !note.is_empty() {
+        progress(format_args!("{}", note.trim()));
+    }
     if missing.is_empty() { Ok(()) } else { Err(ClientError::NotCached(missing.join(", "))) }
 }
 

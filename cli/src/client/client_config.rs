@@ -81,6 +81,9 @@ impl ConfiguredClient {
                 address.prefix()
             ));
         }
+        if self == Self::Containerd {
+            advice.push("If pulls need a token, add [host.\"…\".header] with authorization = \"Basic \" and the base64 of ci:TOKEN".to_owned());
+        }
         if has_private_authority {
             advice.push(match self {
                 Self::Docker => format!("Copy the certificate authority to /etc/docker/certs.d/{host}/ca.crt"),

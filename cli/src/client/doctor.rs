@@ -185,9 +185,13 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
         Ok(found) => {
             let upstreams = found.registry_upstreams.len();
             let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
-            let says = format!("registry `{}` has {upstreams} upstreams; {open}", names.registry(found.id()));
+            let says = format!(
+                "registry `{}` has {upstreams} upstream{}; {open}",
+                names.registry(found.id()),
+                if upstreams == 1 { "" } else { "s" }
+            );
             checks.push(Check::new("registry", upstreams > 0, says));
-            checks.extend(upstream_checks(api, &found, &names).await);
+            checks.extend(upstream_checks(api, &found, name.is_none(), &names).await);
             (checks, Some(found), names)
         }
         Err(error) => {
@@ -215,8 +219,8 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
     all.iter().filter(|expiry| expiry.days_left < WARN_DAYS).map(check).collect()
 }
 
-/// Reports the upstreams of a registry that fail. Warns about private ones without `owns`, which may be intended.
-async fn upstream_checks(api: &Api, registry: &FullRegistry, names: &Names) -> Vec<Check> {
+/// Reports the upstreams that fail: those of a registry, or `of_all` registries that the token sees. Warns about private ones without `owns`, which may be intended.
+async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names: &Names) -> Vec<Check> {
     let all: Received<Vec<FullUpstream>> = match api.list("list upstreams", FullUpstream::PATH, &[], usize::MAX).await {
         Ok(all) => all,
         Err(error) => return vec![Check::failed("upstreams", &error)],
@@ -225,7 +229,8 @@ async fn upstream_checks(api: &Api, registry: &FullRegistry, names: &Names) -> V
     links.sort_by_key(|link| link.position);
     let upstreams = links.iter().filter_map(|link| all.iter().find(|upstream| upstream.id() == link.upstream_id));
     let labels = names.labels(&all);
-    let failing = upstreams.clone().filter_map(|upstream| {
+    let is_checked = |upstream: &&FullUpstream| of_all || links.iter().any(|link| link.upstream_id == upstream.id());
+    let failing = all.iter().filter(is_checked).filter_map(|upstream| {
         let says = failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
         Some(Check::new("upstream", false, says))
     });

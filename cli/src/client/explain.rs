@@ -31,6 +31,7 @@ pub(super) fn text(explained: &Explanation, names: &Names) -> String {
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<12}{value}");
     };
+    line("registry", names.registry(explained.registry_id));
     line("digest", optional(explained.digest.as_ref()));
     if let Some(media_type) = &explained.media_type {
         let size = explained.size.map_or_else(|| UNKNOWN.to_owned(), size);
@@ -119,6 +120,11 @@ fn freshness(explained: &Explanation, names: &Names) -> String {
     match explained.freshness {
         Freshness::Fresh if explained.fresh_until.is_none() => "fresh forever".to_owned(),
         Freshness::Fresh => format!("fresh until {until}: served without asking an upstream (checked {checked})"),
+        Freshness::Stale if explained.fresh_until.is_none() => {
+            format!(
+                "to be checked again: the upstream is asked, and this copy is served if it fails (checked {checked})"
+            )
+        }
         Freshness::Stale => {
             format!(
                 "stale since {until}: the upstream is asked, and this copy is served if it fails (checked {checked})"
@@ -169,7 +175,7 @@ fn is_hidden(explained: &Explanation) -> bool {
 
 fn verdict(upstream: &ExplainedUpstream) -> String {
     if upstream.verdict == Verdict::NotOwner {
-        return "not asked: it does not own this name".to_owned();
+        return "not asked: it owns other names, or another upstream owns this one".to_owned();
     }
     let Some(deciding) = &upstream.rule else { return cell(upstream.verdict) };
     let rule = &deciding.rule;

@@ -14,7 +14,10 @@ pub(super) fn sentence(name: &str, failure: &UpstreamFailure) -> String {
             argument(name)
         )
     } else {
-        format!("its group can check it again with `roadstead upstream test {}`", argument(name))
+        format!(
+            "its group can check it again with `roadstead upstream test {}`, which shows an admin the cause",
+            argument(name)
+        )
     };
     format!("upstream `{name}` fails: {} (at {}, gateway {}); {remedy}", cell(cause), time(at), cell(gateway))
 }

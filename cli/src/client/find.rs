@@ -16,6 +16,8 @@ pub(crate) enum FindError {
     Absent { kind: &'static str, name: String, advice: String },
     #[error("several objects are named {kind} `{name}`: use one of {names}")]
     Several { kind: &'static str, name: String, names: String },
+    #[error("upstream `{name}` belongs to group `{group}`, and only that group or an admin can do this")]
+    Shared { name: String, group: String },
     /// The token sees no registry.
     #[error("there is no registry yet; create one with `roadstead registry create NAME`")]
     NoRegistry,

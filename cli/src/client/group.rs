@@ -6,7 +6,8 @@ use roadstead_proto::domain::registry::{GroupError, GroupRef};
 
 use super::ClientError;
 use super::api::{Api, ApiError, Received, segment};
-use super::find::Named as _;
+use super::find::{Named as _, identify};
+use super::names::argument;
 use super::output::{Column, CommandOutput, cell, time};
 use crate::written::shown;
 
@@ -60,10 +61,11 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result<Comma
     let registry: Received<FullRegistry> = api.get(&action, &format!("{}/{id}", FullRegistry::PATH), &[]).await?;
     let group = find(api, &action, path).await?.ok_or_else(|| refused("the server does not list it"))?;
     let next = format!(
-        "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream add NAME URL --registry {id}\n      \
+        "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream add NAME URL --registry {}\n      \
          roadstead token create NAME --group {path}\n",
         cell(&registry.common.name),
         cell(&registry.pull_prefix),
+        identify::<FullRegistry>(api, &id.to_string()).await.map(|registry| argument(&registry.name))?,
     );
     Ok(CommandOutput::one(&COLUMNS, group).and(&next))
 }

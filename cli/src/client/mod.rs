@@ -11,6 +11,7 @@
 //! | `not_found.rs` | which objects the error for a 404 names |
 //! | `group.rs` | `group`: list, create |
 //! | `names.rs` | the names that are printed for the IDs of groups, registries and upstreams |
+//! | `sharing.rs` | what commands say about upstreams of other groups |
 //! | `failure.rs` | the sentence about an upstream that fails, which is the same in all commands |
 //! | `registry.rs` | `registry`: list, create, show, update, delete, purge |
 //! | `upstream/` | `upstream`: list, add, update, delete, test, and its place in the lookup order |
@@ -64,6 +65,7 @@ mod password;
 mod registry;
 mod rules;
 mod runtimes;
+mod sharing;
 mod token;
 mod upstream;
 mod warm;
@@ -220,7 +222,9 @@ pub(crate) enum ClientError {
     #[error("{0} objects would be deleted, and nothing was changed; check the lines with -, and confirm with --yes")]
     Unconfirmed(usize),
     /// The connection test failed.
-    #[error("the connection test failed: {0}")]
+    #[error(
+        "the connection test failed: {0}; `roadstead upstream update` corrects the address, the credentials or the authority"
+    )]
     ConnectionTest(String),
     #[error("cannot open {} for the new token; the admin token is unchanged", path.display())]
     TokenFile { path: PathBuf, source: std::io::Error },
@@ -242,12 +246,12 @@ pub(crate) enum ClientError {
     NoImage(String),
     #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {0}`")]
     UnknownHost(String),
-    #[error("not cached: {0}; `roadstead cache list` shows what is")]
+    #[error("not cached, as far as this token can delete: {0}; `roadstead cache list` shows what is")]
     NotCached(String),
     #[error(transparent)]
     Login(#[from] login::LoginError),
     /// Number of failed `doctor` checks.
-    #[error("{0} checks failed")]
+    #[error("failed checks: {0}")]
     FailedChecks(usize),
 }
 

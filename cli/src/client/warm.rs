@@ -75,7 +75,8 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         let mut results = download(api, &path, &warm_up).await?;
         failed = number - results.iter().filter(|image| image.is_complete).count();
         results.extend(unreadable.into_iter().map(|(image, reason)| WarmedImage::failed(image, reason)));
-        say(CommandOutput::new(rows(&COLUMNS, &results), json!(results)));
+        let table = format!("{}\nRegistry: {}\n", rows(&COLUMNS, &results), cell(&registry.common.name));
+        say(CommandOutput::new(table, json!(results)));
     }
     if failed == 0 { Ok(()) } else { Err(ClientError::NotWarm { failed, number }) }
 }

@@ -30,7 +30,7 @@ pub struct Explanation {
     pub freshness: Freshness,
     /// When the upstream last confirmed the tag; null without a cached tag.
     pub checked_at: Option<Time>,
-    /// When the cached copy stops being fresh; null if never, or if there is none.
+    /// When the cached copy stops being fresh; null if never, if there is none, or if it is stale before its time.
     pub fresh_until: Option<Time>,
     /// The upstream of the cached copy; null without a usable one.
     pub answered_by: Option<u64>,

@@ -99,10 +99,8 @@ pub enum WarmUpError {
     TooManyManifests,
     #[error("the manifest {0} names neither layers nor further manifests in a form that Roadstead knows")]
     UnknownManifest(Digest),
-    #[error(
-        "the upstream has not confirmed the tag ({0}): the image that was cached before is stored, and may be outdated"
-    )]
-    Unconfirmed(&'static str),
+    #[error("the upstream has not confirmed the tag, so the stored image may be outdated; `cache explain` shows why")]
+    Unconfirmed,
     #[error("{0} cannot be stored: the object store is full, is too small for it, or does not answer")]
     NotStored(Digest),
     #[error("deleted again to make room: the images take more than the storage budget")]
@@ -181,8 +179,8 @@ impl WarmUp {
         if let Some(platform) = missing {
             return Err(WarmUpError::NoPlatform(platform.to_string()));
         }
-        if let CacheStatus::Stale { reason, .. } = status {
-            return Err(WarmUpError::Unconfirmed(reason));
+        if matches!(status, CacheStatus::Stale { .. }) {
+            return Err(WarmUpError::Unconfirmed);
         }
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
     }

@@ -136,7 +136,12 @@ impl Planner<'_> {
         for (index, desired) in self.desired.registries.iter().enumerate() {
             let object = self.actual.object("registry", &desired.group, &desired.name);
             let Some(current) = self.actual.current_registry(&desired.group, &desired.name) else {
-                steps.push(Step { action: Action::CreateRegistry { index }, lines: vec![format!("+ {object}")] });
+                let earlier = &self.desired.registries[..index];
+                let is_new_group = self.actual.group(&desired.group).is_none()
+                    && earlier.iter().all(|other| other.group != desired.group);
+                let group = is_new_group.then(|| format!("+ group {}, which cannot be deleted", shown(&desired.group)));
+                let lines = group.into_iter().chain([format!("+ {object}")]).collect();
+                steps.push(Step { action: Action::CreateRegistry { index }, lines });
                 continue;
             };
             let mut difference = ObjectDiff::new(object);

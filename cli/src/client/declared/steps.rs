@@ -79,6 +79,10 @@ impl Plan {
         self.0.iter().filter(deletes).count()
     }
 
+    pub(in super::super) fn creates_registries(&self) -> bool {
+        self.0.iter().any(|step| matches!(step.action, Action::CreateRegistry { .. }))
+    }
+
     pub(in super::super) fn steps(&self) -> usize {
         self.0.len()
     }

@@ -69,7 +69,7 @@ pub(super) async fn move_to(
 
 fn positioned(upstream: &Identified, registry: &Identified, association: Received<Association>) -> CommandOutput {
     let position = association.position;
-    let text = format!("Upstream {upstream} is number {position} of registry {registry}.\n");
+    let text = format!("Upstream {upstream} has position {position} in registry {registry}.\n");
     CommandOutput::new(text, association.into_json())
 }
 

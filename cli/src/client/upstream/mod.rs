@@ -26,6 +26,7 @@ use super::api::{Api, Received};
 use super::find::{Named as _, find, identify, number};
 use super::names::{NamedColumn, Names, argument};
 use super::output::{CommandOutput, cell, optional, yes_or_no};
+use super::sharing::own_upstream;
 use super::{ClientError, PlanError, failure, rules};
 use crate::written::{DurationText, UNKNOWN};
 
@@ -212,7 +213,7 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
             shown(api, created).await?.and(&format!("\nNext: roadstead upstream test {}\n", argument(&name)))
         }
         Task::Update { upstream, mut fields } => {
-            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            let upstream = own_upstream(api, &upstream).await?;
             let credentials = &mut fields.common.connection;
             if credentials.password.is_some() && credentials.username.is_none() {
                 let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
@@ -224,7 +225,7 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
             shown(api, changed).await?
         }
         Task::Test { upstream, fields } => {
-            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            let upstream = own_upstream(api, &upstream).await?;
             let path = format!("{UPSTREAMS}/{}/test", upstream.id);
             let test: Received<ConnectionTest> =
                 api.change(format!("test upstream {upstream}"), Method::POST, &path, &fields).await?;
@@ -240,6 +241,7 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
             rules::output(match rules {
                 None => api.get(format!("show the rules of upstream {upstream}"), &path, &[]).await?,
                 Some(rules) => {
+                    own_upstream(api, &upstream.id.to_string()).await?;
                     let action = format!("replace the rules of upstream {upstream}");
                     api.change(action, Method::PUT, &path, &RuleList { rules }).await?
                 }
@@ -278,12 +280,12 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
             shown(api, upstream).await?.and(&rules)
         }
         Command::Delete { upstream } => {
-            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            let upstream = own_upstream(api, &upstream).await?;
             api.delete(format!("delete upstream {upstream}"), &format!("{UPSTREAMS}/{}", upstream.id)).await?;
             CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream.id}))
         }
         Command::Purge { upstream } => {
-            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            let upstream = own_upstream(api, &upstream).await?;
             api.delete(format!("purge upstream {upstream}"), &format!("{UPSTREAMS}/{}/cache", upstream.id)).await?;
             CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }

@@ -58,7 +58,7 @@ async fn doctor_warns_about_a_private_upstream_until_it_owns_its_names() {
     assert!(console.doctor(&[]).out.contains("list its images in `owns`"));
     run(&["upstream", "update", "1", "--owns", "platform/**"]);
     assert!(!console.doctor(&[]).out.contains("`owns`"));
-    assert!(run(&["cache", "explain", "library/nginx:1"]).contains("not asked: it does not own this name"));
+    assert!(run(&["cache", "explain", "library/nginx:1"]).contains("not asked: it owns other names"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,7 +70,7 @@ async fn doctor_prints_missing_configuration() {
     for part in [
         "ok  server",
         "ok  token",
-        "ok  registry  registry `default` has 1 upstreams; pulls need no token",
+        "ok  registry  registry `default` has 1 upstream; pulls need no token",
         "--  docker",
         "For docker, add to /etc/docker/daemon.json:",
     ] {
@@ -102,7 +102,7 @@ async fn doctor_reports_why_a_pull_failed() {
     let told = console.doctor(&["--pull", "library/absent:1"]);
     assert_eq!(told.code, Some(1), "{told:?}");
     assert!(told.out.contains("NO  pull") && told.out.contains("fails: no such image"), "{told:?}");
-    assert!(told.err.contains("1 checks failed"), "{told:?}");
+    assert!(told.err.contains("failed checks: 1"), "{told:?}");
     let told = console.doctor(&["--pull", "library/absent:1", "--with", "docker"]);
     assert!(told.out.contains("the selected client is not installed"), "{told:?}");
 }

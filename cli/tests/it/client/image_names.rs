@@ -39,6 +39,20 @@ async fn all_commands_accept_all_names_of_an_image() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_tag_that_a_new_password_made_stale_has_no_date_in_the_future() {
+    let (console, _) = with_nginx().await;
+    let set_password = |password| {
+        let file = console.world.write("password", password);
+        console.does(&["upstream", "update", "local", "--username", "robot", "--password-file", &file]);
+    };
+    set_password("first");
+    console.does(&["cache", "warm", "nginx:1.27"]);
+    set_password("second");
+    let explained = console.does(&["cache", "explain", "nginx:1.27"]);
+    assert!(explained.contains("to be checked again"), "{explained}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_warm_up_goes_on_after_what_it_cannot_read() {
     let (console, image) = with_nginx().await;
     let release = "steps: [{image: $(params.builder)}]\n---\nimage: nginx:1.27\n";

@@ -54,7 +54,7 @@ async fn upstreams_are_added_ordered_and_linked() {
     assert_eq!(names(), ["local", "second"]);
     assert_eq!(
         console.does(&["upstream", "move", "second", "1", "--registry", "1"]),
-        "Upstream `second` is number 1 of registry `default`.\n"
+        "Upstream `second` has position 1 in registry `default`.\n"
     );
     assert_eq!(names(), ["second", "local"]);
     let shown = console.does(&["upstream", "show", "second"]);

@@ -94,3 +94,39 @@ async fn errors_name_what_is_missing() {
         assert!(refused.contains(missing) && refused.contains(&format!("`roadstead {list}`")), "{command}: {refused}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_team_is_told_which_group_manages_a_shared_upstream() {
+    let console = Console::new().await;
+    console.does(&["group", "create", "team-b"]);
+    console.does(&["upstream", "link", "local", "--registry", "team-b"]);
+    let token = console.json(&["token", "create", "lead", "--group", "team-b", "--role", "maintainer"]);
+    console.world.write("token", token["token"].as_str().unwrap());
+    let theirs = |args: &[&str]| console.types(&[args, &["--token-file", "token"]].concat());
+    for command in [&["upstream", "update", "local", "--on-error", "next"][..], &["cache", "list", "local"]] {
+        assert!(theirs(command).err.contains("upstream `local` belongs to group `default`"), "{command:?}");
+    }
+    for command in [&["cache", "list"][..], &["cache", "du"], &["cache", "delete", REPOSITORY]] {
+        let told = theirs(command);
+        assert!(format!("{}{}", told.out, told.err).contains("leaves out `local` of group `default`"), "{told:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_of_an_admin_reports_the_upstreams_of_all_teams() {
+    let console = Console::new().await;
+    console.does(&["group", "create", "team-b"]);
+    console.does(&["upstream", "add", "closed", "http://127.0.0.1:1", "--registry", "team-b"]);
+    console.fails(1, &["upstream", "test", "closed"]);
+    assert!(console.types(&["doctor"]).out.contains("upstream `closed` fails"));
+    assert!(!console.types(&["doctor", "--registry", "default"]).out.contains("`closed`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_shows_the_group_that_it_would_create() {
+    let console = Console::new().await;
+    let file = console.world.write("file.toml", "[[registry]]\ngroup = 'team-b'\nname = 'ci'\n");
+    assert!(
+        console.does(&["apply", "--file", &file, "--dry-run"]).starts_with("+ group team-b, which cannot be deleted")
+    );
+}

@@ -305,7 +305,7 @@ impl Findings<'_> {
             media_type: access.map(|(_, access)| access.media_type.to_string()),
             freshness,
             checked_at: entry.map(|entry| entry.checked_at.into()),
-            fresh_until: entry.and_then(|entry| self.fresh_until(call, answered_by?, entry)),
+            fresh_until: entry.and_then(|entry| self.fresh_until(call, answered_by?, entry, freshness)),
             answered_by: answered_by.map(|id| id.0),
             asked_first: asked_first.map(|id| id.0),
             stored: self.content.location.is_some() && access.is_some(),
@@ -319,12 +319,19 @@ impl Findings<'_> {
         }
     }
 
-    fn fresh_until(&self, call: &Call, upstream: UpstreamId, entry: &TagEntry) -> Option<Time> {
+    fn fresh_until(
+        &self,
+        call: &Call,
+        upstream: UpstreamId,
+        entry: &TagEntry,
+        freshness: api::Freshness,
+    ) -> Option<Time> {
         let view = self.registry.upstream(upstream)?;
         let validity = call.manage.client.validity(view, entry.checked_at, call.manage.clock.now());
         // Once the upstream no longer has the tag, every pull asks it again.
-        let gone = entry.gone_since.map(Time::from);
-        gone.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity).into()))
+        let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
+        // A new password, or an image that the upstream has deleted, ends the validity early.
+        (freshness == api::Freshness::Fresh || until <= call.manage.clock.now()).then(|| until.into())
     }
 
     fn upstream(&self, position: usize, view: &UpstreamView) -> ExplainedUpstream {
