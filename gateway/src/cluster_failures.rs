@@ -10,7 +10,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::fleet::{FailedPull, Fleet, Report, SourceFailure, SourceStatus};
 use roadstead_proto::domain::registry::{GroupId, RegistryId};
 use roadstead_proto::domain::time::Monotonic;
-use roadstead_proto::domain::upstream::SourceId;
+use roadstead_proto::domain::upstream::Upstream;
 
 use crate::audit::log::AuditLog;
 use crate::cache::Cache;
@@ -38,11 +38,15 @@ pub struct ClusterFailures {
 pub struct FailingSources(Vec<SourceStatus>);
 
 impl FailingSources {
-    /// The failure of a source for the groups that `includes` accepts. The requests of other groups stay unknown.
-    pub fn of(&self, source: &SourceId, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
-        let of_source = self.0.iter().filter(|status| status.source == *source);
+    /// The failure of an upstream for the groups that `includes` accepts. The requests of other groups stay unknown. So do the
+    /// refused credentials of their upstreams: a group could otherwise guess them by storing each guess.
+    pub fn of(&self, upstream: &Upstream, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
+        let source = upstream.source();
+        let of_source = self.0.iter().filter(|status| status.source == source);
         SourceFailure::most_relevant(of_source.filter_map(|status| {
-            status.failure.clone().filter(|failure| failure.refuses_credentials || includes(status.group))
+            status.failure.clone().filter(|failure| {
+                if failure.refuses_credentials { status.group == upstream.group } else { includes(status.group) }
+            })
         }))
     }
 }

@@ -143,6 +143,9 @@ def other_settings() -> None:
     ]:
         with Roadstead("", Server(Case("", [issued], [])).host, SSL_CERT_FILE=str(public.path)) as roadstead:
             report(title, roadstead.pulls() == is_valid, roadstead.log())
+    other = Certificate("other", "basicConstraints=CA:FALSE", "subjectAltName=DNS:other.example")
+    with Roadstead("", Server(Case("", [leaf(other)], [])).host, SSL_CERT_FILE=str(other.path)) as roadstead:
+        report("the installed certificate of a server signs no other", not roadstead.pulls(), roadstead.log())
 
     client = Certificate("client")
     tls = {"load_verify_locations": client.path, "verify_mode": ssl.CERT_REQUIRED}

@@ -121,10 +121,6 @@ pub(crate) enum ApiError {
 }
 
 impl ApiError {
-    pub(super) fn is_forbidden(&self) -> bool {
-        matches!(self, Self::Forbidden { .. })
-    }
-
     pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound { .. })
     }

@@ -15,7 +15,7 @@ pub(super) fn sentence(name: &str, failure: &UpstreamFailure) -> String {
         )
     } else {
         format!(
-            "its group can check it again with `roadstead upstream test {}`, which shows an admin the cause",
+            "the next pull that works ends this; `roadstead upstream test {}` shows an admin the cause",
             argument(name)
         )
     };

@@ -106,6 +106,10 @@ impl Names {
         name(&self.upstreams, id)
     }
 
+    pub(super) fn known_registry(&self, id: u64) -> Option<String> {
+        self.registries.contains_key(&id).then(|| self.registry(id))
+    }
+
     pub(super) fn known_upstream(&self, id: u64) -> Option<String> {
         self.upstreams.contains_key(&id).then(|| self.upstream(id))
     }

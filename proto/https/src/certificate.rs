@@ -122,6 +122,11 @@ impl<'a> Certificate<'a> {
         })
     }
 
+    /// Whether its extensions allow it to sign certificates. Version 1 has none.
+    pub(crate) fn may_sign(&self) -> bool {
+        self.extensions.as_ref().is_none_or(|it| it.is_authority && !it.forbids_signing_certificates)
+    }
+
     pub(crate) fn names(&self) -> &[Name<'a>] {
         self.extensions.as_ref().map_or(&[], |extensions| &extensions.names)
     }
@@ -151,12 +156,17 @@ impl<'a> Extensions<'a> {
     fn read(&mut self, id: &[u8], der: &'a [u8]) -> Option<bool> {
         match id {
             BASIC_CONSTRAINTS => {
-                for field in sequence(der)? {
-                    match field.tag {
-                        BOOLEAN => self.is_authority = field.boolean()?,
-                        _ => self.path_length = Some(u32::from_der(field.der).ok()?),
-                    }
-                }
+                let fields = sequence(der)?;
+                let (is_authority, rest) = match &*fields {
+                    [flag, rest @ ..] if flag.tag == BOOLEAN => (flag.boolean()?, rest),
+                    all => (false, all),
+                };
+                self.is_authority = is_authority;
+                self.path_length = match rest {
+                    [] => None,
+                    [length] => Some(u32::from_der(length.der).ok()?),
+                    _ => return None,
+                };
             }
             KEY_USAGE => {
                 let (_unused_bits, usages) = single(der)?.content(BIT_STRING)?.split_first()?;

@@ -145,7 +145,7 @@ impl<'a> Search<'a> {
             // Version 1 cannot say that it is an authority. Only the operator can.
             None if is_configured => Ok(()),
             None => Err(Defect::MayNotSign),
-            Some(it) if !it.is_authority || it.forbids_signing_certificates => Err(Defect::MayNotSign),
+            Some(_) if !issuer.may_sign() => Err(Defect::MayNotSign),
             Some(it) if it.path_length.is_some_and(|most| intermediates > most as usize) => Err(Defect::PathTooLong),
             Some(it) if !are_allowed(&self.names, it) => Err(Defect::NameNotAllowed),
             Some(_) => Ok(()),

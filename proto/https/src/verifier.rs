@@ -37,7 +37,9 @@ impl SystemAuthorities {
             );
         }
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(found.certs.iter().cloned());
+        // webpki would let the installed certificate of one server sign for all others.
+        let may_sign = |der: &&CertificateDer<'_>| Certificate::parse(der).is_none_or(|parsed| parsed.may_sign());
+        roots.add_parsable_certificates(found.certs.iter().filter(may_sign).cloned());
         Self { certificates: found.certs, roots }
     }
 

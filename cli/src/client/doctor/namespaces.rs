@@ -8,7 +8,7 @@ use roadstead_proto::domain::rule::ImagePattern;
 use roadstead_proto::domain::upstream::UpstreamSettings;
 
 use super::super::ClientError;
-use super::super::api::Api;
+use super::super::api::{Api, ApiError};
 use super::super::find::Named as _;
 use super::super::names;
 use super::super::output::{cell, seconds};
@@ -38,7 +38,10 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, 
         let query = [("registry_id", &*registry.id().to_string()), ("error", error), ("from", &from)];
         match api.list::<Record>("read the audit log", "/api/v1/audit", &query, REFUSALS_READ).await {
             Ok(found) => records.extend(found.into_value()),
-            Err(error) if error.is_forbidden() || error.is_not_found() => return Vec::new(),
+            // The previous version refuses the parameter.
+            Err(ApiError::Forbidden { .. } | ApiError::NotFound { .. } | ApiError::Refused { .. }) => {
+                return Vec::new();
+            }
             Err(error) => return vec![Check::failed("mirror", &error)],
         }
     }

@@ -221,8 +221,14 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
                     Some(stored.common.username.clone().ok_or_else(|| ClientError::NoUsername(upstream.to_string()))?);
             }
             let path = format!("{}/{}", FullUpstream::PATH, upstream.id);
-            let changed = api.change(format!("change upstream {upstream}"), Method::PATCH, &path, &fields).await?;
-            shown(api, changed).await?
+            let changed: Received<FullUpstream> =
+                api.change(format!("change upstream {upstream}"), Method::PATCH, &path, &fields).await?;
+            let next = format!(
+                "The failure is from before this change. Next: roadstead upstream test {}\n",
+                argument(&upstream.name)
+            );
+            let next = if changed.failure.is_some() { next.as_str() } else { "" };
+            shown(api, changed).await?.and(next)
         }
         Task::Test { upstream, fields } => {
             let upstream = own_upstream(api, &upstream).await?;
@@ -325,7 +331,8 @@ const COLUMNS: [NamedColumn<FullUpstream>; 13] = [
     ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
     ("USER", |upstream, _| optional(upstream.common.username.as_ref())),
     ("REGISTRIES", |upstream, names| {
-        joined(upstream.registry_upstreams.iter().map(|one| names.registry(one.registry_id)))
+        let name = |id| names.known_registry(id).unwrap_or_else(|| "(of another group)".to_owned());
+        joined(upstream.registry_upstreams.iter().map(|one| name(one.registry_id)))
     }),
     ("FRESH", |upstream, _| match upstream.validity_seconds {
         0 => "forever".to_owned(),

@@ -91,7 +91,7 @@ pub(super) fn failure(
 ) -> Option<UpstreamFailure> {
     let uses_it = |group| group == upstream.group || used_by(configuration, group).contains(&upstream.id);
     let SourceFailure { gateway, age, cause, refuses_credentials } =
-        failing.of(&upstream.source(), |group| call.caller.can_see(group) && uses_it(group))?;
+        failing.of(upstream, |group| call.caller.can_see(group) && uses_it(group))?;
     Some(UpstreamFailure { at: call.manage.clock.now().before(age).into(), gateway, cause, refuses_credentials })
 }
 

@@ -55,6 +55,17 @@ async fn a_failed_connection_test_counts_only_with_the_stored_settings() {
 }
 
 #[tokio::test]
+async fn storing_the_refused_password_of_another_group_does_not_confirm_it() {
+    let office = with_wrong_password().await;
+    assert_eq!(office.world.get(&manifest("a", "1")).await.status, 502);
+    let guess =
+        json!({ "name": "guess", "url": office.world.upstream().url(), "username": "robot", "password": "stored" });
+    let created = office.other_maintainer().post("/api/v1/registries/2/upstreams", guess).await;
+    assert_eq!((created.status, &created.body["failure"]), (201, &Value::Null));
+    assert_eq!(failure(office.reader()).await["refuses_credentials"], true);
+}
+
+#[tokio::test]
 async fn failed_requests_of_one_group_stay_unknown_to_another() {
     let office = ManagementWorld::open().await;
     office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
