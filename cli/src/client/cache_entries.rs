@@ -153,7 +153,8 @@ pub(super) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOut
     if !note.is_empty() {
         progress(format_args!("{}", note.trim()));
     }
-    if missing.is_empty() { Ok(()) } else { Err(ClientError::NotCached(missing.join(", "))) }
+    let not_cached = if note.is_empty() { ClientError::NotCached } else { ClientError::NotCachedInGroup };
+    if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
 }
 
 /// Deletes an entry, or an image from the caches of all upstreams, or of those of the registry in its name. Adds the IDs of the

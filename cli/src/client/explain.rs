@@ -235,7 +235,8 @@ mod tests {
         contains(
             &text(&explained()),
             &[
-                "library/alpine:3.20\n\ndigest      sha256:ab\n",
+                "library/alpine:3.20\n\nregistry    ",
+                "digest      sha256:ab\n",
                 "manifest    application/vnd.oci.image.index.v1+json, 1.5 KiB\n",
                 "freshness   fresh until 2030-01-03 03:04:05: served without asking an upstream (checked 2030-01-02 03:04:05)\n",
                 "comes from  hub (https://registry-1.docker.io)\n",

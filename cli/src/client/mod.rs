@@ -246,8 +246,10 @@ pub(crate) enum ClientError {
     NoImage(String),
     #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {0}`")]
     UnknownHost(String),
-    #[error("not cached, as far as this token can delete: {0}; `roadstead cache list` shows what is")]
+    #[error("not cached: {0}; `roadstead cache list` shows what is")]
     NotCached(String),
+    #[error("not cached at the upstreams of the token's group: {0}")]
+    NotCachedInGroup(String),
     #[error(transparent)]
     Login(#[from] login::LoginError),
     /// Number of failed `doctor` checks.

@@ -78,7 +78,10 @@ fn an_unchanged_file_has_no_steps() {
 fn each_difference_is_a_line() {
     for (text, expected) in [
         ("[[registry]]\nname = 'new'", &["+ registry default/new"][..]),
-        ("[[registry]]\nname = 'ci'\ngroup = 'new/group'", &["+ registry new/group/ci"]),
+        (
+            "[[registry]]\nname = 'ci'\ngroup = 'new/group'",
+            &["+ group new/group, which cannot be deleted", "+ registry new/group/ci"],
+        ),
         (
             "[[registry]]\nname = 'ci'\ndescription = 'for jobs'\nanonymous_pull = true",
             &[
