@@ -95,6 +95,7 @@ async fn azure_is_probed_for_its_capabilities() {
 
 #[tokio::test]
 async fn a_signed_url_returns_the_object_without_credentials() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let mut clouds = Vec::new();
     if has_s3() {
         clouds.push(s3_cloud());
