@@ -175,6 +175,16 @@ impl AnswerChecker<'_> {
         has_expiring_tokens(self.scenario) && refused >= 3
     }
 
+    /// For a HEAD of a blob, the gateway asks whether the digest is a manifest. The circuit breaker of manifests can refuse that.
+    fn manifests_failed_for_head(&self, request: &ClientRequest) -> bool {
+        let manifests = self
+            .upstream_requests
+            .iter()
+            .filter(|logged| matches!(logged.kind, Kind::ManifestGet | Kind::ManifestHead));
+        let failures = manifests.filter(|logged| logged.effects.iter().any(can_cause_failure)).count();
+        request.head && matches!(request.object, Object::Blob(_)) && failures > 1
+    }
+
     fn may_be_interrupted(&self, request: &ClientRequest) -> bool {
         let blob = matches!(request.object, Object::Blob(_)) && request.phase != Phase::UpstreamDown;
         let can_cause_failure = |logged: &LoggedRequest| logged.effects.iter().any(can_cause_failure);
@@ -209,6 +219,7 @@ impl AnswerChecker<'_> {
                     || self.requests_for_object_of(request).any(|logged| logged.effects.iter().any(can_cause_failure))
                     || self.two_redirects_expired(request)
                     || self.two_tokens_expired(request)
+                    || self.manifests_failed_for_head(request)
             }
         }
     }

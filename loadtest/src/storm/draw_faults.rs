@@ -65,6 +65,8 @@ fn downloads(scenario: &Scenario, effect: Effect) -> Fault {
 fn blob_fault(random: &mut StdRng, scenario: &Scenario, images: &[Image]) -> Fault {
     let blob = any_blob(random, images);
     let offset = random.random_range(0..=blob.size());
+    // A fault may apply to every blob. Clients that wait for the end of the largest one must not time out.
+    let slowest = images.iter().flat_map(Image::blobs).map(|blob| blob.size() / 20).fold(100_000, u64::max);
     let fault = match random.random_range(0..30) {
         0..4 => downloads(scenario, Effect::Reset { after: offset }),
         4..8 => downloads(scenario, Effect::Truncate { after: offset }),
@@ -78,7 +80,7 @@ fn blob_fault(random: &mut StdRng, scenario: &Scenario, images: &[Image]) -> Fau
         17 => status(random, &[500, 502, 503, 429], downloads(scenario, Effect::Hold)),
         18 => status(random, &[500, 503], Fault::new(Effect::Hold).on(Kind::BlobHead)),
         19 => status(random, &[404, 403], Fault::new(Effect::Hold).on(Kind::BlobGet)),
-        20 => downloads(scenario, Effect::Bandwidth { bytes_per_second: (blob.size() / 2).max(100_000) }),
+        20 => downloads(scenario, Effect::Bandwidth { bytes_per_second: (blob.size() / 2).max(slowest) }),
         21 => Fault::redirect_to("{registry}{target}").on(Kind::BlobGet),
         22 => Fault::redirect_to("{cdn}/blobs/{reference}?signature=0").on(Kind::BlobGet),
         23 => downloads(scenario, Effect::ExpireRedirects { after: offset }),
