@@ -21,7 +21,7 @@ use tokio::sync::{oneshot, watch};
 pub enum ClientKey {
     /// Work that no client waits for.
     Background,
-    /// The group, the kind of principal (`token` or `job`), and the name of its account.
+    /// The group, the kind of principal (`token`, `job` or `person`), and the name of its account.
     Account(GroupId, &'static str, Arc<str>),
     /// The address of an anonymous client. All addresses of an IPv6 client's network count as one.
     Address(IpAddr),
@@ -80,6 +80,11 @@ impl Requesters {
     /// The client that began the work, without its slots.
     pub fn initiator(&self) -> Requester {
         self.0.borrow()[0].key()
+    }
+
+    /// The group of each client.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.0.borrow().iter().map(|requester| requester.group).collect()
     }
 
     pub fn add(&self, requester: &Requester) {

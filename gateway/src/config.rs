@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::client_address::is_local;
 use crate::loop_detection::passed_clusters;
 use ipnet::IpNet;
-use roadstead_proto::domain::identity::WebUrl;
+use roadstead_proto::domain::identity::{ProviderSettings, WebUrl};
 use roadstead_proto::domain::lease::GatewayId;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{RegionId, RegistryId};
@@ -43,6 +43,8 @@ pub struct Config {
     /// Proxies whose `X-Forwarded-*` headers and PROXY protocol are trusted for the client's address and the called URL.
     /// Empty: none.
     pub trusted_proxies: Vec<IpNet>,
+    /// Sign-in to the web interface by OpenID Connect. `None`: by token only.
+    pub oidc_client: Option<OidcClient>,
     pub limits: Limits,
     /// Secrets of this process, such as the key of the bucket. The API refuses them as passwords of upstreams.
     pub own_secrets: Vec<Secret>,
@@ -78,6 +80,7 @@ impl Config {
             anonymous_pull: AnonymousPull::Off,
             public_url: None,
             trusted_proxies: Vec::new(),
+            oidc_client: None,
             limits: Limits::default(),
             own_secrets: Vec::new(),
             mirror_registry: None,
@@ -91,6 +94,24 @@ impl Config {
             drain_timeout: Duration::ZERO,
             timeouts: Timeouts::default(),
         }
+    }
+}
+
+/// The registration of the web interface as a client of an OpenID Connect provider.
+#[derive(Debug, Clone)]
+pub struct OidcClient {
+    pub issuer: WebUrl,
+    pub id: String,
+    /// `None` for a public client.
+    pub secret: Option<Secret>,
+    /// Requested besides `openid`, `profile` and `email`.
+    pub scopes: Vec<String>,
+}
+
+impl OidcClient {
+    /// Whether an identity provider describes the ID tokens that are issued to this client.
+    pub(crate) fn is_audience_of(&self, provider: &ProviderSettings) -> bool {
+        provider.issuer == self.issuer && provider.audience.as_str() == self.id
     }
 }
 

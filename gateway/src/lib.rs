@@ -166,4 +166,7 @@ mod usage;
 mod warm_up;
 mod warm_up_schedule;
 
-pub use app::{Components, Gateway, StartError};
+pub use app::{Backend, Components, Gateway, ProviderSignIn, StartError};
+pub use auth::challenge::PublicUrl;
+pub use auth::jobs::code_flow::{Attempt, SignInError};
+pub use auth::jwt::SESSION_LIFETIME;

@@ -18,6 +18,10 @@ pub enum Purpose {
     UpstreamPassword,
     /// The private part of a key that signs the JWTs of Roadstead.
     SigningKey,
+    /// The session cookie of the web interface.
+    Session,
+    /// The cookie of a browser that is on its way to an identity provider and back.
+    SignInAttempt,
 }
 
 impl Purpose {
@@ -25,6 +29,8 @@ impl Purpose {
         match self {
             Self::UpstreamPassword => b"roadstead upstream password v1",
             Self::SigningKey => b"roadstead signing key v1",
+            Self::Session => b"roadstead session v1",
+            Self::SignInAttempt => b"roadstead sign-in attempt v1",
         }
     }
 }

@@ -97,7 +97,7 @@ fn note(upstream: &ExplainedUpstream, names: &Names) -> Option<String> {
 
 /// What the object store has of the image.
 fn bytes(explained: &Explanation) -> String {
-    let of_image = |StoredImage { platform, blobs, stored_blobs }: &StoredImage| {
+    let of_image = |StoredImage { platform, blobs, stored_blobs, .. }: &StoredImage| {
         let platform = platform.as_ref().map(|platform| format!(" of {}", cell(platform))).unwrap_or_default();
         let count = if stored_blobs == blobs { "all".to_owned() } else { format!("{stored_blobs} of") };
         format!("{count} {blobs} blobs{platform}")

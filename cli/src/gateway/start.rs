@@ -15,6 +15,7 @@ use roadstead_gateway::{Components, Gateway};
 use roadstead_proto::clock::SystemClock;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::rpc::{Dialer, ProcessRole};
+use roadstead_ui::WebInterface;
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::{self, JoinCredentials, JoinError};
@@ -136,6 +137,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     };
     let components = Components {
         meta: meta.clone(),
+        nodes: Some(GrpcMeta::clone(&meta)),
         leases: meta,
         store: storage.store,
         segments: storage.segments,
@@ -148,7 +150,10 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         dialer,
         certificate: settings.certificate.clone(),
     };
-    let gateway = Gateway::start(plane::config(&settings, of_gateway), components).await?.with_peers(peers);
+    let gateway = Gateway::start(plane::config(&settings, of_gateway), components)
+        .await?
+        .with_peers(peers)
+        .with_web_interface(WebInterface::new);
     Ok(Some(Started { gateway, pulls, admin, banner, directory }))
 }
 

@@ -3,12 +3,14 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | `help.rs` | help texts |
+//! | `sign_in_link.rs` | whether a start prints the link that signs the operator in |
 //! | `start.rs` | the order in which node, directory and gateway start |
 //!
 //! This file has the default data directory. All other settings, the data directory and the steps of a start are
 //! shared with the other roles: see `settings/`, `directory/`, `startup/`.
 
 mod help;
+mod sign_in_link;
 mod start;
 
 use std::ffi::OsString;

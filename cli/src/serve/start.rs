@@ -15,8 +15,10 @@ use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::registry::RegionId;
 use roadstead_proto::meta::MetaStore;
 use roadstead_proto::rpc::Dialer;
+use roadstead_ui::{SignInLink, WebInterface};
 use tokio_util::sync::CancellationToken;
 
+use super::sign_in_link;
 use crate::directory::{AdminToken, AdminTokenError, Directory, DirectoryError, SecretKey, SecretKeyError};
 use crate::directory::{admin_token, secret_key};
 use crate::settings::Settings;
@@ -106,6 +108,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     };
     let regions = plane::regions(&settings, &directories.region, &checksum_keys, &meter)?;
     let of_registry = Banner::of(first_start::first_registry(&configuration));
+    let link = sign_in_link::create(&stored, &settings, listeners.pulls_at, &token.token);
     let banner = Banner {
         listen: listeners.pulls_at,
         public_url: settings.public_url.clone(),
@@ -114,12 +117,13 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         data_dir: directory.path().to_owned(),
         anonymous_pull: anonymous_pull.is_possible() || of_registry.anonymous_pull,
         token: Some((token.token, token.origin)),
-        details: Vec::new(),
+        sign_in_link: link.as_ref().map(SignInLink::target),
         warnings,
         ..of_registry
     };
     let components = Components {
         meta: meta.clone(),
+        nodes: None,
         leases: meta,
         store: storage.store,
         segments: storage.segments,
@@ -133,6 +137,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         certificate: settings.certificate.clone(),
     };
     let gateway = Gateway::start(plane::config(&settings, directories), components).await?;
+    let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
     Ok(Started { node, gateway, banner, directory })
 }
 

@@ -11,6 +11,7 @@
 //! | `upstreams.rs` | the default upstreams of the first start, and why configured ones are refused |
 //! | `storage.rs` | why storage options are refused; how short or long a redirect may be valid |
 //! | `connections.rs` | `[[upstream_connection]]`: authority, client certificate, HTTP version of one upstream host |
+//! | `oidc.rs` | `[oidc]`: the client with which people sign in to the web interface |
 //! | `tls.rs` | certificate files of the cluster and of the listeners, and whether a certificate proves the role |
 //! | `secret_reference.rs` | reads secrets by `KEY_file` or `KEY_env`, and refuses those in the configuration itself |
 //!
@@ -20,6 +21,7 @@
 pub(crate) mod cluster_options;
 mod connections;
 mod layers;
+mod oidc;
 mod options;
 mod pulls;
 mod secret_reference;

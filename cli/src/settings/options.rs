@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster_options::ClusterOptions;
 use super::connections::ConnectionTable;
-use super::storage_options::StorageOptions;
+use super::oidc::OidcOptions;
+use super::storage_options::{StorageOptions, is_default};
 use super::tls::{ClusterTlsOptions, ServerTlsFiles};
 use crate::upstream_table::UpstreamTable;
 use crate::written::{DurationText, LogFormat, Network, ProtectedImages, SizeText, listen_address};
@@ -148,6 +149,10 @@ pub(crate) struct PullOptions {
     #[command(flatten)]
     pub(crate) storage: StorageOptions,
 
+    #[command(flatten, next_help_heading = "Sign-in to the web interface")]
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) oidc: OidcOptions,
+
     /// Set in the file of a gateway only, which takes them out and adds their flags itself.
     #[arg(skip)]
     pub(crate) cluster: Option<ClusterOptions>,
@@ -200,6 +205,7 @@ impl Default for PullOptions {
             requests_per_client: defaults.requests_per_client,
             upstreams: Vec::new(),
             storage: StorageOptions::default(),
+            oidc: OidcOptions::default(),
             cluster: None,
             cluster_tls: None,
             upstream_connections: Vec::new(),

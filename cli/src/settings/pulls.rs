@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use roadstead_gateway::config::AnonymousPull;
+use roadstead_gateway::config::{AnonymousPull, OidcClient};
 use roadstead_gateway::seal::{Keyring, SealError};
 use roadstead_gateway::secret_parts::has_secret;
 use roadstead_gateway::server::ServerCertificate;
@@ -22,6 +22,7 @@ use roadstead_proto::domain::secret::Secret;
 
 use super::connections::{self, ConnectionError};
 use super::layers::FileError;
+use super::oidc::OidcError;
 use super::options::PullOptions;
 use super::secret_reference::Variable;
 use super::storage::{self, StorageSettings, StorageSettingsError};
@@ -61,6 +62,7 @@ pub(crate) struct Settings {
     pub(crate) transport: Transport,
     pub(crate) proxies: Proxies,
     pub(crate) storage: StorageSettings,
+    pub(crate) oidc_client: Option<OidcClient>,
     /// Set if the environment contains an admin token.
     pub(crate) admin_token: Option<Secret>,
     /// In hexadecimal. Set if the environment contains a secret key.
@@ -98,6 +100,8 @@ pub(crate) enum SettingsError {
     Prefetch(usize),
     #[error("the storage budget is {0}; write at least {min}, such as 200GB, or remove it", min = SizeText(STORE_SIZE_MIN))]
     StorageBudget(SizeText),
+    #[error(transparent)]
+    Oidc(#[from] OidcError),
     #[error(transparent)]
     Connections(#[from] ConnectionError),
     #[error(transparent)]
@@ -165,6 +169,7 @@ pub(crate) fn resolve(
         transport: read_transport(&options)?,
         proxies: Proxies::from_environment(variable)?,
         storage: storage::resolve(&options.storage, variable)?,
+        oidc_client: options.oidc.client(variable)?,
         admin_token: variable(ADMIN_TOKEN_VARIABLE).map(admin_token).transpose()?,
         secret_key: variable(SECRET_KEY_VARIABLE).map(secret_key).transpose()?,
         certificate: options.server_tls().certificate()?,
@@ -191,7 +196,13 @@ impl Settings {
     pub(crate) fn own_secrets(&self) -> Vec<&Secret> {
         let tokens = [&self.admin_token, &self.secret_key, &self.metrics_token];
         let buckets = self.storage.bucket.iter().chain(self.storage.regions.values());
-        tokens.into_iter().flatten().chain(buckets.filter_map(|bucket| bucket.service.secret())).collect()
+        let client_secret = self.oidc_client.as_ref().and_then(|client| client.secret.as_ref());
+        tokens
+            .into_iter()
+            .flatten()
+            .chain(client_secret)
+            .chain(buckets.filter_map(|bucket| bucket.service.secret()))
+            .collect()
     }
 }
 
@@ -252,13 +263,17 @@ impl Settings {
         Some(self.options.mirror_registry).filter(|number| *number > 0).map(RegistryId)
     }
 
+    /// Whether only this machine reaches the address. A trusted proxy or a public URL implies that other machines reach it.
+    pub(crate) fn is_local(&self, listen: SocketAddr) -> bool {
+        is_loopback(listen) && self.options.trusted_proxies.is_empty() && self.public_url.is_none()
+    }
+
     /// Whether pulls through this address need no token. By default, local clients need none if only this machine
-    /// reaches the address. A trusted proxy or a public URL implies that other machines reach it.
+    /// reaches the address.
     pub(crate) fn anonymous_pull_at(&self, listen: SocketAddr) -> AnonymousPull {
-        let is_exposed = !self.options.trusted_proxies.is_empty() || self.public_url.is_some();
         match self.options.anonymous_pull {
             Some(true) => AnonymousPull::On,
-            None if !is_exposed && is_loopback(listen) => AnonymousPull::Local,
+            None if self.is_local(listen) => AnonymousPull::Local,
             Some(false) | None => AnonymousPull::Off,
         }
     }
@@ -283,6 +298,9 @@ impl Settings {
         }
         if self.public_url.as_ref().is_some_and(|url| url.as_str().starts_with("http:")) {
             deviations.push("public_url is not https: the tokens of clients can be intercepted".to_owned());
+        }
+        if self.oidc_client.as_ref().is_some_and(|client| client.issuer.as_str().starts_with("http:")) {
+            deviations.push("the issuer of [oidc] is not https: sign-ins can be intercepted and forged".to_owned());
         }
         if !is_loopback(*admin_listen) && self.metrics_token.is_none() {
             deviations.push(format!(

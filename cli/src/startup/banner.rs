@@ -1,4 +1,4 @@
-//! The output of a start: pull address, upstreams, admin token, and a first command to try.
+//! The output of a start: pull address, upstreams, web interface, admin token, and a first command to try.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,6 +8,7 @@ use roadstead_proto::domain::identity::WebUrl;
 use roadstead_proto::domain::registry::{Registry, RegistryId};
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::Upstream;
+use roadstead_ui::SignInLink;
 
 use crate::directory::AdminTokenSource;
 use crate::settings::ADMIN_TOKEN_VARIABLE;
@@ -33,6 +34,8 @@ pub(crate) struct Banner {
     pub(crate) anonymous_pull: bool,
     /// The admin token that this process has stored, and its source.
     pub(crate) token: Option<(Secret, AdminTokenSource)>,
+    /// The path and query of the link that signs the operator in once.
+    pub(crate) sign_in_link: Option<Secret>,
     /// Additional lines: label and value.
     pub(crate) details: Vec<(&'static str, String)>,
     /// Messages for the operator.
@@ -57,6 +60,7 @@ impl Banner {
             has_docker_hub: upstreams.iter().any(|upstream| upstream.settings.is_docker_hub()),
             anonymous_pull: registry.is_some_and(|registry| registry.anonymous_pull),
             token: None,
+            sign_in_link: None,
             details: Vec::new(),
             warnings: Vec::new(),
         }
@@ -114,6 +118,7 @@ impl fmt::Display for Banner {
             let label = if position == 1 { "Upstreams" } else { "" };
             writeln!(f, "  {label:<11}  {position}. {name:<width$}  {url}")?;
         }
+        writeln!(f, "  Web UI       {}/ui/", self.url())?;
         writeln!(f, "  Admin token  {}", AdminTokenLine(self.token.as_ref()))?;
         for (label, value) in &self.details {
             writeln!(f, "  {label:<11}  {value}")?;
@@ -122,6 +127,11 @@ impl fmt::Display for Banner {
         writeln!(f, "  Data         {}", self.data_dir.display())?;
         for warning in &self.warnings {
             writeln!(f, "\nWarning: {warning}.")?;
+        }
+        if let Some(link) = &self.sign_in_link {
+            let minutes = SignInLink::LIFETIME.as_secs() / 60;
+            writeln!(f, "\nOpen the web interface as admin. This link works once, for {minutes} minutes:\n")?;
+            writeln!(f, "  {}{}", self.url(), link.expose())?;
         }
         if !self.anonymous_pull {
             let host = self.host();
@@ -187,6 +197,7 @@ mod tests {
             has_docker_hub: true,
             anonymous_pull: true,
             token: token(AdminTokenSource::Made("/data/admin-token".into())),
+            sign_in_link: None,
             details: Vec::new(),
             warnings: Vec::new(),
         }
@@ -202,6 +213,7 @@ Roadstead {version} is ready.
   Pull prefix  127.0.0.1:8080/virtual_registries/container/1/
   Upstreams    1. docker-hub  https://registry-1.docker.io
                2. quay        https://quay.io
+  Web UI       http://127.0.0.1:8080/ui/
   Admin token  in /data/admin-token
   Metrics      http://127.0.0.1:8081/metrics
   Data         /data
@@ -272,6 +284,7 @@ The first command to try:
         let shown = public.to_string();
         for part in [
             "Pull prefix  images.example/virtual_registries/container/1/\n  Listens at   127.0.0.1:8080\n",
+            "Web UI       https://images.example/ui/\n",
             "--password-stdin images.example < ",
             "docker pull images.example/virtual_registries/container/1/library/alpine:3.20\n",
         ] {

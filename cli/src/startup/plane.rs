@@ -109,6 +109,7 @@ pub(crate) fn config(settings: &Settings, directories: GatewayDirectories) -> Co
         anonymous_pull: directories.anonymous_pull,
         public_url: settings.public_url.clone(),
         trusted_proxies: options.trusted_proxies.iter().map(|network| network.0).collect(),
+        oidc_client: settings.oidc_client.clone(),
         limits: Limits {
             registries_per_group: options.registries_per_group,
             upstreams_per_registry: options.upstreams_per_registry,

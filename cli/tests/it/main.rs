@@ -23,4 +23,5 @@ mod secrets;
 mod tls;
 mod transport;
 mod usage;
+mod web;
 mod world;

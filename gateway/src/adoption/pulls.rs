@@ -71,7 +71,7 @@ impl WeekOfPulls {
 }
 
 /// The first part of a job's project, or the namespace of a Kubernetes service account. Any other account is a team of its own.
-pub(super) fn team(account: &AccountName) -> &str {
+pub fn team(account: &AccountName) -> &str {
     let Some(project) = account.as_str().strip_prefix("job:") else { return account.as_str() };
     let first_part = match project.strip_prefix("system:serviceaccount:") {
         Some(service_account) => service_account.split_once(':'),

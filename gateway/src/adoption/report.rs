@@ -76,6 +76,12 @@ impl<'a> AdoptionReport<'a> {
         }
     }
 
+    /// Starts to fetch missing lists of tags, and uses only those that are cached.
+    #[must_use]
+    pub fn without_waiting(self) -> Self {
+        Self { wait_until: Instant::now(), ..self }
+    }
+
     /// Adds the week before those that it has.
     pub async fn add(&mut self, week: WeekOfPulls) {
         self.is_complete &= week.is_complete;

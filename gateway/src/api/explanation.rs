@@ -79,6 +79,9 @@ pub struct StoredImage {
     pub blobs: usize,
     /// How many of them are stored.
     pub stored_blobs: usize,
+    /// The size of all its blobs, as its manifest states it.
+    #[serde(default)]
+    pub bytes: u64,
 }
 
 names! {

@@ -20,9 +20,12 @@
 //! | `usage` | fields of usage statistics; the filters of the audit log |
 //! | `traffic` | fields of the traffic over time, of savings, of the use of pull limits and of refusals by rules |
 //! | `adoption` | fields of the report on hardened images, and of the trial of a rule |
+//! | `activity` | fields of what a gateway does now: pulls a minute, downloads, upstreams, latest pulls |
+//! | `cluster` | fields of the regions, gateways and nodes of the cluster |
 //! | `signing_key` | fields of a key that signs short-lived tokens |
 //! | `secrets` | fields of the report which keys encrypt the stored secrets |
 //! | `storage` | the space that images take, and what a garbage collection or a scrub has found |
+//! | `image` | fields of a cached image, of its tags and pulls, and of its deletion |
 //! | `warm_up` | images to download before a client pulls them |
 //! | `identity_provider` | fields of an identity provider, and the kinds of providers |
 //! | `claim_rule` | fields of a rule that accepts ID tokens by their claims |
@@ -38,16 +41,19 @@
 #[macro_use]
 mod names;
 
+mod activity;
 mod adoption;
 mod cache_entry;
 mod claim_rule;
 mod cleanup_policy;
+mod cluster;
 mod connection_test;
 mod expiry;
 mod explanation;
 mod gitlab;
 mod group;
 mod identity_provider;
+mod image;
 mod link;
 mod registry;
 mod rule;
@@ -64,7 +70,9 @@ mod upstream;
 mod usage;
 mod warm_up;
 
-pub use crate::audit::record::{Record, RecordBody};
+pub use crate::audit::recent::PullCounts;
+pub use crate::audit::record::{ChangeLine, PrincipalLine, PullLine, Record, RecordBody};
+pub use activity::{ACTIVITY_ROWS_MAX, Activity, Download, LatestPull, PullsUntil, UpstreamActivity};
 pub use adoption::{
     Adoption, AdoptionCounts, AdoptionQuery, AdoptionWeek, Counterpart, DeniedImage, HardenedUpstream, PrincipalPulls,
     ReplaceableImage, RuleTrial, RuleTrialQuery, TeamAdoption,
@@ -72,6 +80,7 @@ pub use adoption::{
 pub use cache_entry::{CacheEntry, CacheEntryQuery};
 pub use claim_rule::{ClaimRule, ClaimRuleFields};
 pub use cleanup_policy::{CleanupPolicy, CleanupPolicyFields, CleanupRun, CleanupStatus};
+pub use cluster::{Cluster, ClusterGateway, ClusterNode, Region};
 pub use connection_test::ConnectionTest;
 pub use expiry::Expiry;
 pub use explanation::{
@@ -81,6 +90,10 @@ pub use explanation::{
 pub use gitlab::{GitLab, GitLabFields, ProjectRule};
 pub use group::{Group, GroupFields, GroupName, GroupQuery};
 pub use identity_provider::{IdentityProvider, IdentityProviderFields, IdentityProviderKind};
+pub use image::{
+    IMAGE_USE_DAYS, Image, ImageCounts, ImageDetails, ImageDetailsQuery, ImageKind, ImageOrder, ImagePurgeFields,
+    ImageQuery, ImageTag, Images, PurgedImage, TeamPulls,
+};
 pub use link::{Link, LinkFields, LinkPosition, SharedLinkFields};
 pub use registry::{
     FullRegistry, FullRegistryFields, Registry, RegistryFields, RegistryUpstream, RegistryWithUpstreams,

@@ -86,7 +86,7 @@ pub struct TokenFields {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Who")]
 pub struct Caller {
-    /// `token` or `job`.
+    /// `token`, `job`, or `person` for a sign-in by OpenID Connect.
     pub kind: String,
     /// The name of the token, or of the job.
     pub name: String,

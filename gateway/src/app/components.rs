@@ -10,6 +10,7 @@ use roadstead_proto::rpc::Dialer;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::object::Segments;
 
+use crate::meta::GrpcMeta;
 use crate::seal::Keyring;
 use crate::server::ServerCertificate;
 use crate::telemetry::{Telemetry, TelemetryError};
@@ -18,6 +19,8 @@ use crate::upstream::HttpExchange;
 /// The services that a gateway uses.
 pub struct Components {
     pub meta: Arc<dyn MetaStore>,
+    /// Asks each metadata node for its state. `None` if the metadata is in this process.
+    pub nodes: Option<GrpcMeta>,
     /// Leases, for single flight across the cluster.
     pub leases: Arc<dyn Leases>,
     /// The blobs of this region.

@@ -7,11 +7,15 @@
 //! | `services` | creates the parts that handlers and tasks share; memory for all downloads |
 //! | `background_tasks` | which tasks run in the background |
 //! | `public_handler` | creates the handlers of the public listener; which one answers a request |
+//! | `provider_sign_in` | sign-in by OpenID Connect, as the web interface uses it |
+//! | `web_interface` | what the web interface is given; which requests it answers |
 
 mod background_tasks;
 mod components;
+mod provider_sign_in;
 mod public_handler;
 mod services;
+mod web_interface;
 
 use std::io;
 use std::sync::Arc;
@@ -31,14 +35,17 @@ use tonic::transport::server::TcpIncoming;
 use tracing::{error, info, warn};
 
 pub use self::components::{Components, StartError};
+pub use self::provider_sign_in::ProviderSignIn;
 use self::public_handler::PublicHandler;
 use self::services::{Services, TaskInputs};
+pub use self::web_interface::Backend;
+use crate::auth::challenge::PublicUrl;
 use crate::client_address::TrustedProxies;
 use crate::config::Config;
 use crate::fetch::peer_service::PeerService;
 use crate::health;
 use crate::load::Load;
-use crate::server::{self, Listener, ListenerTransport, ServerCertificate};
+use crate::server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
 
 pub struct Gateway {
     services: Services,
@@ -63,6 +70,21 @@ impl Gateway {
             let public = PublicHandler::new(&services);
             Ok(Self { services, task_inputs, public, certificate, peers: None })
         })
+    }
+
+    /// Serves a web interface below `/ui` of the public listener.
+    #[must_use]
+    pub fn with_web_interface<H: RequestHandler>(mut self, create: impl FnOnce(Backend) -> H) -> Self {
+        let Services { config, fetch, keyring, health, .. } = &self.services;
+        self.public.pages = Some(Box::new(create(Backend {
+            api: Arc::new(self.public.api.clone()),
+            keyring: Arc::clone(keyring),
+            provider: ProviderSignIn::of(&self.services),
+            public_url: PublicUrl::new(config.public_url.clone()),
+            clock: Arc::clone(&fetch.clock),
+            draining: health.draining().clone(),
+        })));
+        self
     }
 
     /// Lets other gateways follow downloads on this listener.

@@ -8,6 +8,7 @@ use axum::response::Response;
 use roadstead_proto::domain::limits;
 
 use super::services::Services;
+use super::web_interface::is_for_pages;
 use crate::address::ApiBase;
 use crate::adoption::tag_lists::TagLists;
 use crate::auth::challenge::{PublicUrl, TOKEN_PATH};
@@ -19,6 +20,7 @@ use crate::health;
 use crate::listing::Lister;
 use crate::loop_detection::{self, ClusterNames, LoopDetected};
 use crate::manage::file_sha1::FileSha1s;
+use crate::manage::image_listing::ImageListings;
 use crate::manage::{Api, Manage};
 use crate::pull::{PullAuthorizer, Puller, UnfinishedRequests};
 use crate::server::{IncomingRequest, RequestHandler};
@@ -40,7 +42,8 @@ const USAGE_REPORTS_OF_A_GROUP_MAX: usize = 2;
 pub(super) struct PublicHandler {
     pub(super) puller: Arc<Puller>,
     token_endpoint: Arc<TokenEndpoint>,
-    api: Api,
+    pub(super) api: Api,
+    pub(super) pages: Option<Box<dyn RequestHandler>>,
     probes: Router,
     proxies: Option<TrustedProxies>,
     cluster_names: ClusterNames,
@@ -52,6 +55,7 @@ impl PublicHandler {
             puller: Arc::new(puller(services)),
             token_endpoint: Arc::new(token_endpoint(services)),
             api: Api::new(Arc::new(manage(services))),
+            pages: None,
             probes: health::probes(Arc::clone(&services.health)),
             proxies: TrustedProxies::of(&services.config.trusted_proxies),
             cluster_names: services.keyring.cluster_names(),
@@ -118,6 +122,9 @@ fn manage(services: &Services) -> Manage {
         refused_sign_ins: Arc::clone(&services.refused_sign_ins),
         audit: Arc::clone(&services.audit),
         audit_reader: Arc::clone(&services.audit_reader),
+        recent_pulls: Arc::clone(&services.recent_pulls),
+        blobs: Arc::clone(&services.blobs),
+        nodes: services.nodes.clone(),
         failures: Arc::clone(&services.failures),
         stories: Arc::clone(&services.stories),
         story_searches: ConcurrencyLimits::new(STORY_SEARCHES_MAX, 1),
@@ -139,6 +146,7 @@ fn manage(services: &Services) -> Manage {
         region: config.region.clone(),
         objects,
         file_sha1s: FileSha1s::new(Arc::clone(&services.meta), store, config.region.clone()),
+        image_listings: ImageListings::new(),
         storage_counts: ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX),
         connection_tests: ConcurrencyLimits::new(limits::CONNECTION_TESTS_MAX, limits::CONNECTION_TESTS_OF_A_GROUP_MAX),
     }
@@ -169,7 +177,10 @@ impl PublicHandler {
                 let answer = |request| Box::pin(self.token_endpoint.serve(request));
                 self.puller.with_request_limit(request, answer).await
             }
-            _ => self.puller.serve((&request).into()).await,
+            _ => match self.pages.as_ref().filter(|_| is_for_pages(&request.head)) {
+                Some(pages) => self.puller.with_request_limit(request, |request| pages.answer(request)).await,
+                None => self.puller.serve((&request).into()).await,
+            },
         }
     }
 }

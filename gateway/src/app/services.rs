@@ -14,10 +14,12 @@ use super::components::{Components, StartError};
 use crate::audit::daily::DailyUsage;
 use crate::audit::log::AuditLog;
 use crate::audit::read::AuditReader;
+use crate::audit::recent::RecentPulls;
 use crate::audit::segment::SegmentFormat;
 use crate::audit::{self, AuditRetention, AuditRoom, AuditStorage, AuditTasks};
 use crate::auth::Authenticator;
 use crate::auth::jobs::Jobs;
+use crate::auth::jobs::code_flow::CodeFlow;
 use crate::clock::GatewayClock;
 use crate::clock_check::ClockCheck;
 use crate::cluster_failures::ClusterFailures;
@@ -31,6 +33,7 @@ use crate::fetch::region::Regions;
 use crate::fleet::stagger;
 use crate::health::Health;
 use crate::lease::Session;
+use crate::meta::GrpcMeta;
 use crate::meta::configuration_watch::Snapshots;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
@@ -41,11 +44,11 @@ use crate::space::Scrubber;
 use crate::stored_objects::StoredObjects;
 use crate::story::StoryLog;
 use crate::unread_answers::UnreadAnswers;
-use crate::upstream::UpstreamClient;
 use crate::upstream::credential_guard::RefusedCredentials;
 use crate::upstream::dated_exchange::DatedExchange;
 use crate::upstream::named_exchange::NamedExchange;
 use crate::upstream::traced_exchange::TracedExchange;
+use crate::upstream::{HttpExchange, UpstreamClient};
 use crate::usage::UsageLog;
 use crate::warm_up::WarmUp;
 
@@ -58,6 +61,7 @@ pub(super) struct Services {
     /// The store, the metadata in memory, the client for upstreams, and the clock.
     pub(super) fetch: FetchContext,
     pub(super) meta: Arc<dyn MetaStore>,
+    pub(super) nodes: Option<GrpcMeta>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) clock_check: Arc<ClockCheck>,
     pub(super) health: Arc<Health>,
@@ -67,11 +71,13 @@ pub(super) struct Services {
     pub(super) stories: Arc<StoryLog>,
     pub(super) failures: Arc<ClusterFailures>,
     pub(super) authenticator: Arc<Authenticator>,
+    pub(super) code_flow: Option<Arc<CodeFlow>>,
     pub(super) refused_sign_ins: Arc<RefusedSignIns>,
     pub(super) resolver: Arc<Resolver>,
     pub(super) blobs: Arc<Blobs>,
     pub(super) usage: Arc<UsageLog>,
     pub(super) daily_usage: Arc<DailyUsage>,
+    pub(super) recent_pulls: Arc<RecentPulls>,
     pub(super) warm_up: Arc<WarmUp>,
     pub(super) scrubber: Arc<Scrubber>,
     pub(super) unread: UnreadAnswers,
@@ -92,7 +98,7 @@ impl Services {
         // The configuration, and all that fetches content.
         let clock = Arc::new(GatewayClock::new(Arc::clone(&components.clock)));
         let (fetch, refusals) = fetch_context(&config, &components, &clock).await?;
-        let Components { meta, segments, identities, keyring, telemetry, .. } = components;
+        let Components { meta, nodes, segments, identities, keyring, telemetry, .. } = components;
         let resolver = Arc::new(Resolver::new(&fetch));
         let blobs = Arc::new(Blobs::new(&fetch, Arc::clone(&meta), spool_space(&config)?));
         let usage = Arc::new(UsageLog::new(Arc::clone(&fetch.clock), config.region.clone()));
@@ -133,13 +139,14 @@ impl Services {
 
         // Sign-in.
         let identities = Arc::new(NamedExchange::new(identities, keyring.cluster_names()));
-        let authenticator = Authenticator::new(Jobs::new(identities, Arc::clone(&fetch.clock)));
+        let (authenticator, code_flow) = sign_in(&config, identities, &fetch.clock);
         let refused_sign_ins = RefusedSignIns::new(Arc::clone(&audit), Arc::clone(&fetch.clock));
 
         let services = Self {
             config,
             fetch,
             meta,
+            nodes,
             keyring,
             clock_check,
             health: Arc::new(health),
@@ -149,17 +156,29 @@ impl Services {
             stories,
             failures: Arc::new(failures),
             authenticator: Arc::new(authenticator),
+            code_flow,
             refused_sign_ins: Arc::new(refused_sign_ins),
             resolver,
             blobs,
             usage,
             daily_usage: audit_tasks.daily_usage(),
+            recent_pulls: audit_tasks.recent_pulls(),
             warm_up,
             scrubber,
             unread: UnreadAnswers::default(),
         };
         Ok((services, TaskInputs { audit_tasks, audit_retention, refusals }))
     }
+}
+
+fn sign_in(
+    config: &Config,
+    identities: Arc<dyn HttpExchange>,
+    clock: &Arc<dyn Clock>,
+) -> (Authenticator, Option<Arc<CodeFlow>>) {
+    let client = config.oidc_client.clone();
+    let jobs = Jobs::new(Arc::clone(&identities), Arc::clone(clock)).with_web_client(client.clone());
+    (Authenticator::new(jobs), client.map(|client| Arc::new(CodeFlow::new(client, identities, Arc::clone(clock)))))
 }
 
 async fn fetch_context(

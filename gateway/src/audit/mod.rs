@@ -14,6 +14,7 @@
 //! | `retention` | deletes the log of old days, and the oldest ones of a log that is too large |
 //! | [`daily`] | usage by day and principal: what counts as a pull or a hit, sent to the metadata every minute |
 //! | `traffic` | what a pull adds to the traffic over time: served bytes, failures, the rule that refused it |
+//! | [`recent`] | the pulls of the last 15 minutes in memory: counts by second, the latest ones, waits for upstreams |
 //! | [`read`] | searches records, newest first: filters, most bytes and concurrent queries, when it gives up |
 //!
 //! How many days the log is kept, and the size and age of a file, are in `proto::domain::limits` (`AUDIT_…`). Who may
@@ -31,6 +32,7 @@ pub mod daily;
 pub mod log;
 mod merge;
 pub mod read;
+pub mod recent;
 pub mod record;
 mod retention;
 mod room;

@@ -129,7 +129,7 @@ pub enum RecordBody {
 /// A principal.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PrincipalLine {
-    /// `token`, `job`, `anonymous`, or `system` for actions of Roadstead itself.
+    /// `token`, `job`, `person`, `anonymous`, or `system` for actions of Roadstead itself.
     pub kind: String,
     /// The ID of the token; null for other kinds.
     pub id: Option<u64>,

@@ -18,6 +18,7 @@ use super::daily::{DailyUsage, count_by_registry};
 use super::log::{AuditEvent, AuditLog};
 use super::merge::EventMerger;
 use super::read::AuditReader;
+use super::recent::RecentPulls;
 use super::record::{PullRecord, ResolvedNames};
 use super::room::AuditRoom;
 use super::segment::SegmentFormat;
@@ -72,6 +73,7 @@ pub(super) struct AuditWriter {
     room: Arc<AuditRoom>,
     gateway: String,
     pub(super) daily: Arc<DailyUsage>,
+    recent: Arc<RecentPulls>,
     traffic: Arc<TrafficLog>,
     snapshots: Arc<Snapshots>,
     clock: Arc<dyn Clock>,
@@ -105,10 +107,11 @@ pub fn open(
         segment_closed: Arc::clone(&segment_closed),
     };
     let daily = Arc::default();
+    let recent = Arc::default();
     let spool = Some(spool);
     let merger = EventMerger::default();
     let writer =
-        AuditWriter { spool, merger, room, gateway, daily, traffic, snapshots, clock, metrics, segment_closed };
+        AuditWriter { spool, merger, room, gateway, daily, recent, traffic, snapshots, clock, metrics, segment_closed };
     Ok((Arc::new(log), AuditTasks { writer, events, shipper }, reader))
 }
 
@@ -116,6 +119,10 @@ impl AuditTasks {
     /// The counts that the tasks send every minute.
     pub fn daily_usage(&self) -> Arc<DailyUsage> {
         Arc::clone(&self.writer.daily)
+    }
+
+    pub fn recent_pulls(&self) -> Arc<RecentPulls> {
+        Arc::clone(&self.writer.recent)
     }
 
     /// Writes, uploads and reports until `stop`, then processes what is left.
@@ -179,6 +186,7 @@ impl AuditWriter {
         count_by_registry(&self.metrics, pulls.clone());
         DailyUsage::count_lost(&self.metrics, self.daily.add(pulls.clone()));
         let snapshot = self.snapshots.current();
+        self.recent.add(pulls.clone(), &snapshot);
         // Clients can name any number of registries that do not exist.
         let of_registries = pulls.filter(|record| snapshot.registries.contains_key(&record.pull.registry));
         self.traffic.add(of_registries.flat_map(traffic::reports));

@@ -4,6 +4,8 @@
 //! A JWT identifies the principal and holds no permissions. Group and role are looked up on every request, so that
 //! revoking a token or removing a rule takes effect at once, also for JWTs that were issued before. A JWT contains no
 //! secret.
+//!
+//! The JWT in the session of a person has another audience. It is the only one that the management API accepts.
 
 use std::time::Duration;
 
@@ -22,7 +24,11 @@ use crate::meta::snapshot::Admission;
 
 /// The `service` in challenges and the `aud` of JWTs (management contract).
 pub const SERVICE: &str = "dependency_proxy";
+const SESSION_AUDIENCE: &str = "web_interface";
 const ISSUER: &str = "roadstead";
+
+/// How long a session of the web interface lasts: a working day.
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
 /// The principal that a JWT was issued to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +40,8 @@ pub enum Subject {
     ClaimRule(u64),
     /// A CI job of the GitLab instance, by path of the project.
     Project(String),
+    /// A person who signed in to the web interface, by number of the claim rule.
+    Person(u64),
     Anonymous,
 }
 
@@ -114,6 +122,24 @@ pub fn issue(
     lifetime: Duration,
     now: Timestamp,
 ) -> Result<Secret, NoSigningKey> {
+    sign(signing, grant, SERVICE, lifetime, now)
+}
+
+/// Signs the JWT for the session of a person.
+///
+/// # Errors
+/// If no signing key is active.
+pub fn issue_for_session(signing: &SigningKeys, grant: &JwtGrant, now: Timestamp) -> Result<Secret, NoSigningKey> {
+    sign(signing, grant, SESSION_AUDIENCE, SESSION_LIFETIME, now)
+}
+
+fn sign(
+    signing: &SigningKeys,
+    grant: &JwtGrant,
+    audience: &str,
+    lifetime: Duration,
+    now: Timestamp,
+) -> Result<Secret, NoSigningKey> {
     let (key, encoding) = signing.current().ok_or(NoSigningKey)?;
     let issued_at = now.0 / 1000;
     let access = |address: &RepositoryAddress| JwtAccess {
@@ -123,7 +149,7 @@ pub fn issue(
     };
     let claims = JwtClaims {
         iss: ISSUER.to_owned(),
-        aud: SERVICE.to_owned(),
+        aud: audience.to_owned(),
         sub: grant.name.clone(),
         iat: issued_at,
         // The clocks of gateways differ. Another gateway must not refuse a new JWT as not yet valid.
@@ -147,6 +173,16 @@ fn next_id() -> String {
 
 /// Verifies a JWT that a Roadstead key signed. Returns `None` for anything else. Expiry is checked on each use.
 pub fn verify(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
+    verify_for(SERVICE, signing, token, now)
+}
+
+/// Verifies the JWT of a session, and that it has not expired.
+pub fn verify_session(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
+    let is_current = |end: Timestamp| now < end && end.since(now) <= SESSION_LIFETIME + limits::JWT_LEEWAY;
+    verify_for(SESSION_AUDIENCE, signing, token, now).filter(|jwt| is_current(jwt.expires_at))
+}
+
+fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
     let header = jsonwebtoken::decode_header(token.expose()).ok()?;
     let key: SigningKeyId = header.kid?.parse().ok()?;
     let mut validation = Validation::new(Algorithm::EdDSA);
@@ -154,7 +190,7 @@ pub fn verify(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<V
     validation.validate_exp = false;
     validation.validate_nbf = false;
     validation.set_required_spec_claims(&["exp", "iss", "aud"]);
-    validation.set_audience(&[SERVICE]);
+    validation.set_audience(&[audience]);
     validation.set_issuer(&[ISSUER]);
     let claims: JwtClaims = jsonwebtoken::decode(token.expose(), signing.of(key, now)?, &validation).ok()?.claims;
     let scopes = claims.access.map(|scopes| {

@@ -1,4 +1,4 @@
-//! Identifies the principal of a request: a Roadstead token, a CI job, or an anonymous client.
+//! Identifies the principal of a request: a Roadstead token, a CI job, a person, or an anonymous client.
 //!
 //! | file | what it decides or holds |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | [`scope`] | the images that a token is requested for: valid scopes, and how many |
 //! | [`jwt`] | Roadstead's own JWTs: their claims, when they expire, how they are signed and verified |
 //! | [`error`] | the reasons for refused credentials |
-//! | [`jobs`] | sign-in of CI jobs: ID tokens (OpenID Connect) and GitLab job tokens |
+//! | [`jobs`] | sign-in of CI jobs: ID tokens (OpenID Connect) and GitLab job tokens; sign-in of people by the same claim rules |
 //!
 //! The longest lifetime of a JWT is `JWT_LIFETIME` in `proto::domain::limits`. `crate::token_endpoint` issues JWTs.
 //! `crate::refused_sign_ins` delays clients that try wrong passwords. How the gateway signs in at an upstream is decided in
@@ -50,11 +50,11 @@ use presented::{CredentialKind, Presented};
 pub enum Principal {
     /// No credentials, or a JWT that was issued without any.
     Anonymous,
-    /// A token or a CI job.
+    /// A token, a CI job or a person.
     Authenticated(AuthenticatedPrincipal),
 }
 
-/// A verified token or CI job, with its current role.
+/// A verified token, CI job or person, with its current role.
 #[derive(Debug, Clone)]
 pub struct AuthenticatedPrincipal {
     /// The group that it is confined to. An admin is not confined.
@@ -68,13 +68,19 @@ pub struct AuthenticatedPrincipal {
 #[derive(Debug, Clone)]
 enum PrincipalSource {
     Token(Arc<Token>),
-    Job { subject: Subject, admission: Option<Admission>, name: Arc<str>, ends_at: Option<Timestamp> },
+    /// Also a person, who gets group and role from a claim rule in the same way.
+    Job {
+        subject: Subject,
+        admission: Option<Admission>,
+        name: Arc<str>,
+        ends_at: Option<Timestamp>,
+    },
 }
 
 /// A principal as logs and audit records name it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PrincipalName<'a> {
-    /// `token`, `job` or `anonymous`.
+    /// `token`, `job`, `person` or `anonymous`.
     pub kind: &'static str,
     pub token: Option<TokenId>,
     pub name: &'a str,
@@ -104,7 +110,7 @@ impl AuthenticatedPrincipal {
         snapshot: &Snapshot,
     ) -> Option<Self> {
         let (rule, group, role) = match subject {
-            Subject::ClaimRule(id) => {
+            Subject::ClaimRule(id) | Subject::Person(id) => {
                 let settings = &snapshot.claim_rules.get(&ClaimRuleId(*id))?.settings;
                 (Some(ClaimRuleId(*id)), settings.group, settings.role)
             }
@@ -151,13 +157,16 @@ impl AuthenticatedPrincipal {
             PrincipalSource::Token(token) => {
                 PrincipalName { kind: "token", token: Some(token.id), name: &token.name, account: &token.name }
             }
+            PrincipalSource::Job { subject: Subject::Person(_), name, .. } => {
+                PrincipalName { kind: "person", token: None, name, account: name }
+            }
             PrincipalSource::Job { name, .. } => {
                 PrincipalName { kind: "job", token: None, name, account: account(name) }
             }
         }
     }
 
-    /// The Roadstead token; `None` for a CI job.
+    /// The Roadstead token; `None` for a CI job or a person.
     pub fn token(&self) -> Option<&Arc<Token>> {
         match &self.source {
             PrincipalSource::Token(token) => Some(token),
@@ -279,6 +288,24 @@ impl Authenticator {
             return Ok(principal);
         }
         self.sign_in(password, snapshot, client, now).await
+    }
+
+    /// Verifies the token of a call to the management API: the JWT of a session, or what [`Authenticator::sign_in`] accepts.
+    pub async fn sign_in_to_manage(
+        &self,
+        token: &Secret,
+        snapshot: &Snapshot,
+        client: IpAddr,
+        now: Timestamp,
+    ) -> Result<AuthenticatedPrincipal, AuthError> {
+        if CredentialKind::of(token.expose()) == CredentialKind::Jwt
+            && let Some(VerifiedJwt { grant, expires_at, .. }) = jwt::verify_session(&snapshot.signing, token, now)
+        {
+            let subject = (&grant.subject, grant.admission);
+            return AuthenticatedPrincipal::of_job(subject, &grant.name, Some(expires_at), snapshot)
+                .ok_or(AuthError::NoRule(grant.name));
+        }
+        self.sign_in(token, snapshot, client, now).await
     }
 
     /// Verifies a password: a Roadstead token, a GitLab job token, or an ID token. A Roadstead JWT is refused: if it

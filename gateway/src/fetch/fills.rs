@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::epoch::FencingToken;
+use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::upstream::SourceId;
 use roadstead_proto::trace::{self, Span, SpanKind};
 use roadstead_storage::blob::BlobStore;
@@ -36,6 +37,7 @@ use super::follow::Follower;
 use super::lead::Leader;
 use super::read_stored::read_stored;
 use super::target::BlobTarget;
+use crate::api::Download;
 use crate::loop_detection;
 use crate::metadata_cache::MetadataCache;
 use crate::steps;
@@ -159,6 +161,31 @@ impl Fills {
     /// The running fill of a digest from a source.
     pub(super) fn find(&self, source: &SourceId, digest: &Digest) -> Option<Arc<Fill>> {
         self.running().get(&(source.clone(), *digest)).cloned()
+    }
+
+    /// The fills that visible groups have started and that have received bytes, oldest first.
+    pub(crate) fn downloads(&self, is_visible: impl Fn(GroupId) -> bool) -> Vec<Download> {
+        let mut fills: Vec<Arc<Fill>> = self.running().values().cloned().collect();
+        fills.retain(|fill| is_visible(fill.target().requester.group) && fill.transferred().0 > 0);
+        fills.sort_by_key(|fill| fill.requested_at);
+        let download = |fill: &Arc<Fill>| {
+            let BlobTarget { view, repository, digest, size, .. } = fill.target();
+            // Readers have no group. If other groups take part, only the accounts of the visible ones are counted.
+            let groups = fill.requesters().groups();
+            let visible = groups.iter().filter(|group| is_visible(**group)).count();
+            let clients = if visible == groups.len() { fill.clients() } else { visible };
+            Download {
+                image: repository.to_string(),
+                digest: digest.to_string(),
+                upstream_id: view.upstream.id.0,
+                upstream: view.upstream.settings.name.clone(),
+                received_bytes: fill.transferred().0,
+                total_bytes: fill.size().or(*size),
+                duration_ms: u64::try_from(fill.requested_at.elapsed().as_millis()).unwrap_or(u64::MAX),
+                clients: clients as u64,
+            }
+        };
+        fills.iter().map(download).collect()
     }
 
     /// Removes a fill from the running ones, unless another one has replaced it.

@@ -22,6 +22,7 @@
 //! | `links` | adds an upstream to a registry, moves it in the lookup order, removes it (A1 to A3) |
 //! | `entries` | lists and deletes cache entries (C1, C2) |
 //! | `file_sha1` | SHA-1s of listed cache entries: how long the list waits, how many are computed at once |
+//! | `image_listing` | the sizes and pulls of all cached images of a group; how long they are kept |
 //! | `cleanup` | shows and changes the cleanup policy of a group (P) |
 //! | `audited_changes` | the names of changes in the audit log, such as `upstream.update` (pure) |
 //! | `v1` | Roadstead's own API, one resource per file |
@@ -44,6 +45,7 @@ pub mod endpoint;
 mod entries;
 mod error;
 pub(crate) mod file_sha1;
+pub(crate) mod image_listing;
 mod links;
 pub mod openapi;
 mod page;
@@ -62,10 +64,11 @@ mod v1;
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use axum::Router;
 use axum::response::Response;
 
-use crate::server::IncomingRequest;
+use crate::server::{IncomingRequest, RequestHandler};
 pub use routes::endpoints;
 pub use services::Manage;
 
@@ -77,8 +80,11 @@ impl Api {
     pub fn new(manage: Arc<Manage>) -> Self {
         Self(serve::router(manage, routes::all()))
     }
+}
 
-    pub async fn answer(&self, request: IncomingRequest) -> Response {
+#[async_trait]
+impl RequestHandler for Api {
+    async fn answer(&self, request: IncomingRequest) -> Response {
         serve::serve(self.0.clone(), request).await
     }
 }

@@ -87,6 +87,9 @@ impl Call {
             command: Box::new(command.clone()),
         };
         let applied = self.manage.meta.propose(checked).await;
+        if !matches!(applied, Err(MetaError::Refused(_))) {
+            self.manage.image_listings.invalidate();
+        }
         let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
         self.record(described(&command, applied.as_ref().ok(), &before), outcome).await;
         info!(request = ?self.request, principal.kind, principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");

@@ -228,7 +228,7 @@ async fn signed_in(manage: &Manage, head: &Parts) -> Result<AuthenticatedPrincip
     let snapshot = manage.snapshots.current();
     let origin = head.extensions.get::<RequestOrigin>();
     let client = client_of(&head.extensions);
-    match manage.authenticator.sign_in(&token, &snapshot, client, manage.clock.now()).await {
+    match manage.authenticator.sign_in_to_manage(&token, &snapshot, client, manage.clock.now()).await {
         Ok(signed) => {
             manage.usage.used(&signed);
             if let Some(origin) = origin {

@@ -13,17 +13,21 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::file_sha1::FileSha1s;
+use super::image_listing::ImageListings;
 use crate::adoption::tag_lists::TagLists;
 use crate::audit::daily::DailyUsage;
 use crate::audit::log::AuditLog;
 use crate::audit::read::AuditReader;
+use crate::audit::recent::RecentPulls;
 use crate::auth::Authenticator;
 use crate::auth::challenge::PublicUrl;
 use crate::cluster_failures::ClusterFailures;
 use crate::concurrency::ConcurrencyLimits;
 use crate::config::{AnonymousPull, Limits};
 use crate::expiry::Expiries;
+use crate::fetch::blobs::Blobs;
 use crate::lease::Session;
+use crate::meta::GrpcMeta;
 use crate::meta::configuration_watch::Snapshots;
 use crate::refused_sign_ins::RefusedSignIns;
 use crate::resolve::Resolver;
@@ -39,12 +43,16 @@ use crate::warm_up::WarmUp;
 /// The services that the management API uses.
 pub struct Manage {
     pub(crate) meta: Arc<dyn MetaStore>,
+    /// `None` if the metadata is in this process.
+    pub(crate) nodes: Option<GrpcMeta>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) usage: Arc<UsageLog>,
     pub(crate) audit: Arc<AuditLog>,
     pub(crate) refused_sign_ins: Arc<RefusedSignIns>,
     pub(crate) audit_reader: Arc<AuditReader>,
+    pub(crate) recent_pulls: Arc<RecentPulls>,
+    pub(crate) blobs: Arc<Blobs>,
     pub(crate) failures: Arc<ClusterFailures>,
     pub(crate) stories: Arc<StoryLog>,
     /// Limits concurrent searches for stories, by the caller's group. Callers without a token count as one.
@@ -66,6 +74,7 @@ pub struct Manage {
     /// The region whose object store is used.
     pub(crate) region: RegionId,
     pub(crate) file_sha1s: FileSha1s,
+    pub(crate) image_listings: ImageListings,
     /// What this gateway knows about the object store.
     pub(crate) objects: Arc<StoredObjects>,
     pub(crate) scrubber: Arc<Scrubber>,

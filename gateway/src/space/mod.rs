@@ -50,7 +50,7 @@ use crate::log_limit::LogLimit;
 use crate::meta::configuration_watch::Snapshots;
 use crate::metrics::Metrics;
 use crate::stored_objects::StoredObjects;
-use limit::Marks;
+pub(crate) use limit::Marks;
 pub use owner::OwnerError;
 pub use scrub::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
 

@@ -242,7 +242,8 @@ impl UpstreamClient {
         }
         let group = Some(view.upstream.group);
         let ca = view.upstream.settings.ca.clone();
-        let request = HttpRequest { method, url: url.clone(), headers, timeout, bulk, referred_by, group, ca };
+        let request =
+            HttpRequest { method, url: url.clone(), headers, body: None, timeout, bulk, referred_by, group, ca };
         self.exchange.send(request).await.map_err(transport_fault)
     }
 }

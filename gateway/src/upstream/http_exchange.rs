@@ -16,14 +16,15 @@ use url::Url;
 
 use crate::upstream::forbidden_address::{ForbiddenAddress, ReferredBy};
 
-/// One request. It has no body, since a cache only reads.
+/// One request.
 #[derive(Clone)]
 pub struct HttpRequest {
-    /// GET or HEAD.
+    /// GET or HEAD; POST for the token endpoint of an identity provider.
     pub method: Method,
     pub url: Url,
     /// All headers, including `Authorization`.
     pub headers: HeaderMap,
+    pub body: Option<Bytes>,
     /// Time limit for the headers of the response.
     pub timeout: Duration,
     /// Whether the response is the content of a blob. The transport may use other connections for it than for small

@@ -304,6 +304,7 @@ impl TokenFetch {
                 method: Method::GET,
                 url: chain.url.clone(),
                 headers,
+                body: None,
                 timeout: self.tokens.timeout,
                 bulk: false,
                 referred_by: chain.referred_by,

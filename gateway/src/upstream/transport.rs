@@ -251,7 +251,7 @@ impl HttpExchange for ReqwestExchange {
 
 impl ReqwestExchange {
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
-        let HttpRequest { method, url, mut headers, timeout, bulk, referred_by, group, ca } = request;
+        let HttpRequest { method, url, mut headers, body: content, timeout, bulk, referred_by, group, ca } = request;
         self.resolver.admit(&url).await?;
         if let Some(group) = group.filter(|group| self.transport.connections.iter().any(|to| to.refuses(&url, *group)))
         {
@@ -274,7 +274,11 @@ impl ReqwestExchange {
         if !is_kept {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        let sent = client.request(method, url.clone()).headers(headers).send();
+        let mut request = client.request(method, url.clone()).headers(headers);
+        if let Some(content) = content {
+            request = request.body(content);
+        }
+        let sent = request.send();
         let response = tokio::time::timeout(timeout, reach.limit(sent))
             .await
             .map_err(|_| ExchangeError::Timeout(timeout))?

@@ -275,6 +275,7 @@ async fn connection_errors_state_cause_and_remedy() {
             method: Method::GET,
             url: format!("{}/v2/?signature=hunter2", upstream.url()).parse().unwrap(),
             headers: HeaderMap::new(),
+            body: None,
             timeout: Duration::from_secs(20),
             bulk: false,
             referred_by: None,

@@ -352,6 +352,7 @@ impl World {
             Arc::new(exchange)
         };
         let components = Components {
+            nodes: None,
             meta: Arc::clone(&self.meta) as Arc<_>,
             leases: Arc::clone(&self.meta) as Arc<_>,
             store,

@@ -12,10 +12,10 @@ use std::time::Duration;
 use roadstead_proto::domain::identity::{Jwks, ProviderSettings, WebUrl};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::time::Monotonic;
-use serde::Deserialize;
 use tracing::warn;
 use url::Url;
 
+use super::discovery::Discovery;
 use super::keys::KeySet;
 use super::request::{self, ProviderError, ProviderErrorKind};
 use crate::cache::Cache;
@@ -171,21 +171,12 @@ fn record(cached: &mut CachedKeys, source: &KeySource, fetched: Result<KeySet, P
     }
 }
 
-/// The fields of the discovery document (OpenID Connect Discovery 1.0 section 3) that are used.
-#[derive(Deserialize)]
-struct Discovery {
-    issuer: String,
-    jwks_uri: String,
-}
-
-const NOT_A_CONFIGURATION: &str = "it is not an OpenID provider configuration";
-const OTHER_ISSUER: &str = "its issuer is not exactly the configured one";
 const INSECURE_JWKS_URI: &str = "its jwks_uri must be an HTTPS URL, or have the same scheme as the issuer";
 const NOT_A_KEY_SET: &str = "it is not a JSON Web Key Set";
 
 async fn fetch(exchange: &dyn HttpExchange, source: &KeySource) -> Result<KeySet, ProviderError> {
     let url = match &source.jwks {
-        Jwks::Url(url) => parse(url)?,
+        Jwks::Url(url) => request::parse(url)?,
         Jwks::Discovery => discover(exchange, &source.issuer).await?,
     };
     let document = request::get_ok(exchange, &url).await?;
@@ -193,28 +184,10 @@ async fn fetch(exchange: &dyn HttpExchange, source: &KeySource) -> Result<KeySet
 }
 
 async fn discover(exchange: &dyn HttpExchange, issuer: &WebUrl) -> Result<Url, ProviderError> {
-    let mut url = parse(issuer)?;
-    let scheme = url.scheme().to_owned();
-    url.set_query(None);
-    if let Ok(mut path) = url.path_segments_mut() {
-        // Section 4.1: a slash at the end of the issuer is removed first.
-        path.pop_if_empty().extend([".well-known", "openid-configuration"]);
-    }
-    let document = request::get_ok(exchange, &url).await?;
-    let unusable = |reason| ProviderError::new(&url, ProviderErrorKind::Content(reason));
-    let discovery: Discovery = serde_json::from_slice(&document).map_err(|_| unusable(NOT_A_CONFIGURATION))?;
-    // Section 4.3: the issuers must be equal, or one provider could impersonate another.
-    if discovery.issuer != issuer.as_str() {
-        return Err(unusable(OTHER_ISSUER));
-    }
-    let keys: WebUrl = discovery.jwks_uri.parse().map_err(|_| unusable(INSECURE_JWKS_URI))?;
-    let keys = parse(&keys)?;
-    // The keys may be on another host, as those of Kubernetes clusters are. The issuer is trusted to name it.
-    if keys.scheme() == "https" || keys.scheme() == scheme { Ok(keys) } else { Err(unusable(INSECURE_JWKS_URI)) }
-}
-
-fn parse(url: &WebUrl) -> Result<Url, ProviderError> {
-    Url::parse(url.as_str()).map_err(|_| ProviderError::of(url, ProviderErrorKind::Url))
+    let discovery = Discovery::fetch(exchange, issuer).await?;
+    let issuer = request::parse(issuer)?;
+    let insecure = || ProviderError::new(&issuer, ProviderErrorKind::Content(INSECURE_JWKS_URI));
+    discovery.endpoint(&discovery.jwks_uri).ok_or_else(insecure)
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@
 //! | `keys` | which signature algorithms a provider's key may verify, and which key belongs to a token |
 //! | `jwks` | how long a provider's keys are cached, how soon they are fetched again, and their use in an outage |
 //! | `oidc` | when an ID token is accepted (issuer, audience, signature, expiry), and why it is refused |
+//! | `discovery` | the endpoints that a provider publishes, and which of them are accepted |
+//! | [`code_flow`] | sign-in of people to the web interface, by the same providers and claim rules |
 //! | `gitlab` | GitLab job tokens: which job states count, how long an answer is cached, also while GitLab is down |
 //! | `request` | sends a request to a CI system, without redirects; the error texts |
 //!
@@ -21,6 +23,8 @@
 //! use of the issued JWT.
 
 mod claims;
+pub mod code_flow;
+mod discovery;
 mod gitlab;
 pub mod job;
 mod jwks;
@@ -39,6 +43,7 @@ use roadstead_proto::domain::time::Timestamp;
 use super::presented::CredentialKind;
 use crate::auth::error::AuthError;
 use crate::auth::jobs::job::Job;
+use crate::config::OidcClient;
 use crate::meta::snapshot::Snapshot;
 use crate::upstream::HttpExchange;
 use gitlab::GitLabJobs;
@@ -58,6 +63,13 @@ impl Jobs {
     pub fn new(exchange: Arc<dyn HttpExchange>, clock: Arc<dyn Clock>) -> Self {
         let id_tokens = IdTokens::new(Arc::clone(&exchange), Arc::clone(&clock));
         Self { id_tokens, gitlab: GitLabJobs::new(exchange), clock }
+    }
+
+    /// Refuses ID tokens whose audience is the client of the web interface.
+    #[must_use]
+    pub fn with_web_client(mut self, client: Option<OidcClient>) -> Self {
+        self.id_tokens.web_client = client;
+        self
     }
 
     /// Returns the job that an ID token or a job token belongs to.

@@ -3,6 +3,9 @@
 //! A token is accepted if its issuer (`iss`) is exactly that of a configured provider, a key of that provider signed it
 //! with one of the key's algorithms, its audience (`aud`) is the configured one, and it is valid now by Roadstead's
 //! clock.
+//!
+//! The provider of the web interface accepts no token that a client presents. A CI job can choose the audience of its ID
+//! token, and could otherwise match the claim rules for people.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,23 +25,27 @@ use super::keys::{KeyNotFound, KeySet};
 use crate::auth::error::AuthError;
 use crate::auth::jobs::job::Job;
 use crate::auth::jwt::Subject;
+use crate::config::OidcClient;
 use crate::meta::snapshot::Snapshot;
 use crate::upstream::HttpExchange;
 
 pub(super) struct IdTokens {
     keys: ProviderKeys,
     clock: Arc<dyn Clock>,
+    pub(super) web_client: Option<OidcClient>,
 }
 
-/// Why a token is refused. The reason is logged and never sent to the client.
+/// Why a token is refused. The reason is logged and never sent to a client that presents a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-enum IdTokenRefusal {
+pub(super) enum IdTokenRefusal {
     #[error("it is not a JSON Web Token with a public-key signature")]
     Malformed,
     #[error("no identity provider is configured for its issuer")]
     Issuer,
     #[error("its audience is not the configured one")]
     Audience,
+    #[error("its audience is the client id of the web interface, whose provider accepts no CI jobs")]
+    WebClient,
     #[error("the provider does not publish its key")]
     Key,
     #[error("its key does not allow its algorithm")]
@@ -53,7 +60,7 @@ enum IdTokenRefusal {
 
 /// Why sign-in failed. If several providers were tried, a later variant is more informative than an earlier one.
 #[derive(Debug)]
-enum IdTokenError {
+pub(super) enum IdTokenError {
     Refused(IdTokenRefusal),
     NoRule(String),
     NoKeys(KeysUnavailable),
@@ -87,7 +94,7 @@ impl From<IdTokenError> for AuthError {
 
 impl IdTokens {
     pub(super) fn new(exchange: Arc<dyn HttpExchange>, clock: Arc<dyn Clock>) -> Self {
-        Self { keys: ProviderKeys::new(exchange), clock }
+        Self { keys: ProviderKeys::new(exchange), clock, web_client: None }
     }
 
     /// Returns the job that a token belongs to.
@@ -101,7 +108,7 @@ impl IdTokens {
     }
 
     async fn find_job(&self, token: &Secret, snapshot: &Snapshot, now: Timestamp) -> Result<Job, IdTokenError> {
-        let header = header(token)?;
+        header(token)?;
         // Not verified yet. It only selects the providers whose keys are tried.
         let unverified = jsonwebtoken::dangerous::insecure_decode_claims::<Claims>(token.expose());
         let unverified = unverified.map_err(|_| IdTokenRefusal::Malformed)?;
@@ -116,7 +123,7 @@ impl IdTokens {
         for provider in
             providers.filter(|provider| claims::has_audience(&unverified, provider.settings.audience.as_str()))
         {
-            match self.verify_with(token, &header, provider, snapshot, now).await {
+            match self.verify_with(token, provider, snapshot, now).await {
                 Ok(job) => return Ok(job),
                 Err(other) => error = error.or(other),
             }
@@ -128,11 +135,30 @@ impl IdTokens {
     async fn verify_with(
         &self,
         token: &Secret,
-        header: &Header,
         provider: &IdentityProvider,
         snapshot: &Snapshot,
         now: Timestamp,
     ) -> Result<Job, IdTokenError> {
+        if self.web_client.as_ref().is_some_and(|client| client.is_audience_of(&provider.settings)) {
+            return Err(IdTokenRefusal::WebClient.into());
+        }
+        let (claims, ends_at) = self.claims(token, provider, now).await?;
+        let name = claims::job_name(provider.settings.kind, &claims);
+        let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
+        match claims::most_specific(rules, &claims) {
+            Some(rule) => Ok(Job { subject: Subject::claim_rule(rule.id), name, ends_at: Some(ends_at) }),
+            None => Err(IdTokenError::NoRule(name)),
+        }
+    }
+
+    /// Returns the claims of a valid token of this provider, and when it expires.
+    pub(super) async fn claims(
+        &self,
+        token: &Secret,
+        provider: &IdentityProvider,
+        now: Timestamp,
+    ) -> Result<(Claims, Timestamp), IdTokenError> {
+        let header = &header(token)?;
         let source = KeySource::of(&provider.settings);
         let keys =
             self.keys.of(&source, KeyFreshness::Valid, self.clock.monotonic()).await.map_err(IdTokenError::NoKeys)?;
@@ -148,13 +174,8 @@ impl IdTokens {
             }
             result => result,
         }?;
-        let ends_at = Some(check(&claims, provider, now)?);
-        let name = claims::job_name(provider.settings.kind, &claims);
-        let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
-        match claims::most_specific(rules, &claims) {
-            Some(rule) => Ok(Job { subject: Subject::claim_rule(rule.id), name, ends_at }),
-            None => Err(IdTokenError::NoRule(name)),
-        }
+        let ends_at = check(&claims, provider, now)?;
+        Ok((claims, ends_at))
     }
 }
 

@@ -1,8 +1,9 @@
 //! Sends one request to a CI system, limited in time and size. The address comes from an admin, or from a provider that
 //! an admin configured.
 
+use bytes::Bytes;
 use futures::StreamExt as _;
-use http::header::ACCEPT;
+use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_proto::domain::identity::WebUrl;
 use roadstead_proto::domain::limits;
@@ -51,7 +52,7 @@ impl ProviderError {
     }
 }
 
-/// The body is read only if the status is 200.
+/// The body of the response to a GET request is read only if the status is 200.
 pub(super) struct ProviderResponse {
     pub(super) status: StatusCode,
     pub(super) body: Vec<u8>,
@@ -61,14 +62,36 @@ pub(super) struct ProviderResponse {
 pub(super) async fn get(
     exchange: &dyn HttpExchange,
     url: &Url,
-    mut headers: HeaderMap,
+    headers: HeaderMap,
 ) -> Result<ProviderResponse, ProviderError> {
+    send(exchange, url, headers, None).await
+}
+
+/// Sends a POST request with an encoded form. Redirects are not followed.
+pub(super) async fn post(
+    exchange: &dyn HttpExchange,
+    url: &Url,
+    mut headers: HeaderMap,
+    form: String,
+) -> Result<ProviderResponse, ProviderError> {
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+    send(exchange, url, headers, Some(form.into())).await
+}
+
+async fn send(
+    exchange: &dyn HttpExchange,
+    url: &Url,
+    mut headers: HeaderMap,
+    form: Option<Bytes>,
+) -> Result<ProviderResponse, ProviderError> {
+    let is_post = form.is_some();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     let timeout = limits::IDENTITY_TIMEOUT;
     let request = HttpRequest {
-        method: Method::GET,
+        method: if is_post { Method::POST } else { Method::GET },
         url: url.clone(),
         headers,
+        body: form,
         timeout,
         bulk: false,
         referred_by: None,
@@ -78,7 +101,7 @@ pub(super) async fn get(
     let response = async {
         let HttpResponse { status, body: mut chunks, .. } = exchange.send(request).await?;
         let mut body = Vec::new();
-        while status == StatusCode::OK
+        while (is_post || status == StatusCode::OK)
             && let Some(chunk) = chunks.next().await
         {
             body.extend_from_slice(&chunk?);
@@ -98,4 +121,8 @@ pub(super) async fn get(
 pub(super) async fn get_ok(exchange: &dyn HttpExchange, url: &Url) -> Result<Vec<u8>, ProviderError> {
     let ProviderResponse { status, body } = get(exchange, url, HeaderMap::new()).await?;
     if status == StatusCode::OK { Ok(body) } else { Err(ProviderError::new(url, ProviderErrorKind::Status(status))) }
+}
+
+pub(super) fn parse(url: &WebUrl) -> Result<Url, ProviderError> {
+    Url::parse(url.as_str()).map_err(|_| ProviderError::of(url, ProviderErrorKind::Url))
 }

@@ -59,6 +59,7 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::upstream::SourceId;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::warn;
 
 pub(super) use self::admitted_readers::AdmittedReader;
@@ -101,6 +102,7 @@ pub(super) struct Fill {
     /// The request that started the fill.
     target: BlobTarget,
     pub(super) source: SourceId,
+    pub(super) requested_at: Instant,
     /// The cache generation when the blob was requested. After a later purge, the result is not cached.
     generation: CacheGeneration,
     priority: FillPriority,
@@ -130,6 +132,7 @@ impl Fill {
         Self {
             requesters: Requesters::new(target.requester.clone()),
             source: target.source(),
+            requested_at: Instant::now(),
             target,
             generation,
             priority,
@@ -221,6 +224,11 @@ impl Fill {
     pub(super) fn follow(self: &Arc<Self>) -> FollowerGuard {
         self.followers.send_modify(|followers| *followers += 1);
         FollowerGuard(Arc::clone(self))
+    }
+
+    /// The readers that are neither an upload nor another gateway.
+    pub(super) fn clients(&self) -> usize {
+        self.spool.readers_without_uploads().saturating_sub(*self.followers.borrow())
     }
 
     /// Waits until another gateway follows.

@@ -202,6 +202,10 @@ impl Spool {
         state.settle();
     }
 
+    pub fn readers_without_uploads(&self) -> usize {
+        self.state().readers.values().filter(|reader| !reader.is_upload).count()
+    }
+
     /// Whether the spool has readers.
     pub fn is_read(&self) -> bool {
         !self.state().readers.is_empty()

@@ -90,7 +90,7 @@ fn within(name: &'static str, number: Option<u64>, default: u32, most: u32) -> R
 }
 
 /// `None` stands for all groups, and for all registries.
-fn registries_of(configuration: &Configuration, group: Option<GroupId>) -> Option<Vec<RegistryId>> {
+pub(super) fn registries_of(configuration: &Configuration, group: Option<GroupId>) -> Option<Vec<RegistryId>> {
     let group = group?;
     Some(
         configuration
@@ -103,7 +103,7 @@ fn registries_of(configuration: &Configuration, group: Option<GroupId>) -> Optio
 }
 
 /// The pulls of the last days, the newest week first. One query per week stays within the limit on scanned rows.
-async fn read_weeks<'a>(
+pub(super) async fn read_weeks<'a>(
     call: &'a Call,
     configuration: &'a Configuration,
     registries: Option<Vec<RegistryId>>,

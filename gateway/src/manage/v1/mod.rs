@@ -18,12 +18,16 @@
 //! | `recent_pulls` | the last failed pull of an image, as X1 shows it; whether a registry has just served an image (X2) |
 //! | `pullers` | who may pull from a group's registries, as X1 lists it |
 //! | `storage` | the space that images take, by group, registry, upstream or image; what counts as shared; what a cleanup would free (ST1, ST4) |
+//! | `images` | the list of cached images: filters, order, what a group sees (IM1) |
+//! | `image` | the tags and pulls of one repository; deletes it from the cache (IM2, IM3) |
 //! | `maintenance` | deletes what nothing refers to; verifies and repairs stored objects (ST2, ST3) |
 //! | `warm_up` | downloads images before a client pulls them, now or regularly (WU1 to WU4) |
 //! | `audit` | who may read the audit log and usage statistics; default time span, CSV (L1, L2) |
 //! | `traffic` | traffic over time, savings, pull limits and refusals: default time spans, what a group sees of others (TR1 to TR4) |
 //! | `savings` | the bytes, money and waiting time that traffic has saved (pure) |
 //! | `adoption` | the report on hardened images, and the trial of a rule: whose pulls a caller sees; default time span, CSV (AD1, RU3) |
+//! | `activity` | the current pulls and downloads of this gateway: what a group and a reader see of them (AC1) |
+//! | `cluster` | the regions, gateways and nodes of the cluster (CL1) |
 //! | `identity_providers` | providers whose ID tokens are accepted (I1) |
 //! | `claim_rules` | which claims give a CI job its group and role; at most 200 rules per provider (I2) |
 //! | `gitlab` | the GitLab instance whose job tokens are accepted, and the groups of its projects (I3) |
@@ -33,14 +37,18 @@
 //! These files read and change settings. Pulls apply them elsewhere: `crate::policy` decides who may pull what,
 //! `proto::domain::rule` which rule of an upstream decides, and `crate::auth` which tokens and jobs are accepted.
 
+mod activity;
 mod adoption;
 mod audit;
 mod claim_rules;
+mod cluster;
 mod expiries;
 mod explain;
 mod gitlab;
 mod groups;
 mod identity_providers;
+mod image;
+mod images;
 mod maintenance;
 mod pullers;
 mod recent_pulls;
@@ -86,10 +94,14 @@ pub(super) fn routes() -> Vec<Route> {
         why::routes(),
         recent_pulls::routes(),
         storage::routes(),
+        images::routes(),
+        image::routes(),
         maintenance::routes(),
         warm_up::routes(),
         audit::routes(),
         traffic::routes(),
+        activity::routes(),
+        cluster::routes(),
     ]
     .into_iter()
     .flatten()

@@ -27,7 +27,7 @@ use crate::manage::request::{Call, find_group};
 use crate::manage::serve::Route;
 
 /// How long objects are counted: some million.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes() -> Vec<Route> {
     let endpoint = Endpoint::get("ST1", "/api/v1/storage", "Show the space that stored images take");

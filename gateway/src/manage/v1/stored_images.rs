@@ -57,9 +57,10 @@ pub(super) async fn look_up(
         if blobs.is_empty() || blobs.len() > DIGESTS_MAX {
             continue;
         }
-        let mut image = StoredImage { platform, blobs: blobs.len(), stored_blobs: 0 };
+        let mut image = StoredImage { platform, blobs: blobs.len(), stored_blobs: 0, bytes: 0 };
         for blob in blobs {
             content.digests.push(blob.digest);
+            image.bytes = image.bytes.saturating_add(blob.size);
             image.stored_blobs += usize::from(stored_for(blob.digest).await?.is_some());
         }
         content.images.push(image);

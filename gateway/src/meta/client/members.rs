@@ -113,7 +113,7 @@ impl Members {
         Ok(state.addresses.clone())
     }
 
-    async fn resolve(&self, name: &str) -> Result<Vec<String>, String> {
+    pub(super) async fn resolve(&self, name: &str) -> Result<Vec<String>, String> {
         match tokio::time::timeout(limits::RPC_CONNECT_TIMEOUT, self.dialer.resolve(name)).await {
             Ok(Ok(addresses)) if !addresses.is_empty() => Ok(addresses),
             Ok(Ok(_)) => Err(format!("the name `{name}` has no address")),

@@ -7,6 +7,7 @@
 //! | `failure` | after which errors a call may be sent to another node, so that no write happens twice |
 //! | `leader` | writes and linearizable reads: the order in which nodes are tried, and when the call gives up |
 //! | `nearest` | other reads: when the other nodes are asked too, and when the call gives up |
+//! | `probe` | asks every node whether it answers, leads, and how recent it is |
 //! | `watch` | the stream of configuration changes and purges, and when it counts as broken |
 //!
 //! The time limits and pauses are `META_…` and `WATCH_SILENCE_MAX` in `proto::domain::limits`.
@@ -26,8 +27,10 @@ mod failure;
 mod leader;
 mod members;
 mod nearest;
+mod probe;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -38,6 +41,7 @@ use roadstead_proto::domain::epoch::{FencingToken, Revision};
 use roadstead_proto::domain::fleet::{Fleet, Registration, Report};
 use roadstead_proto::domain::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::object::StorageQuery;
 use roadstead_proto::domain::outcome::{CompletionResult, Outcome};
 use roadstead_proto::domain::query::{Consistency, Query, QueryResponse};
 use roadstead_proto::domain::refusal::Refusal;
@@ -55,6 +59,7 @@ use tonic::transport::Channel;
 
 use failure::SideEffects;
 use members::Members;
+use probe::NodeProbe;
 
 /// How long a member may take to send the whole configuration, which may be large and the connection slow. No pull
 /// waits for it.
@@ -95,6 +100,11 @@ impl GrpcMeta {
     /// Connections are opened when they are needed, so this cannot fail.
     pub fn new(nodes: Vec<String>, dialer: Dialer) -> Self {
         Self { members: Arc::new(Members::new(nodes, dialer)), highest_revision: Arc::default() }
+    }
+
+    /// Sends a query to every node. Returns the state of each by its address, or why it did not answer.
+    pub(crate) async fn probe_nodes(&self, query: StorageQuery) -> BTreeMap<String, Result<NodeProbe, String>> {
+        probe::all(&self.members, &Query::Storage(query)).await
     }
 
     async fn propose_with(&self, command: Command, effects: SideEffects) -> Result<Outcome, MetaError> {

@@ -174,6 +174,8 @@ impl ManagementWorld {
                 of(group, Some(json!({})))
             }
             "G1" | "W1" | "E1" => Case::new(About::Everyone, plain, None),
+            "AC1" => Case::new(About::Everyone, plain, None),
+            "CL1" => admins(plain, None),
             "G2" => admins(plain, Some(json!({ "path": format!("g{number}") }))),
             "G4" => {
                 let made = self.made("/api/v1/groups", json!({ "path": format!("g{number}") })).await;
@@ -196,6 +198,9 @@ impl ManagementWorld {
             "T1" => admins(format!("{plain}?group_id={group}"), None),
             "K1" | "S1" | "I1-list" | "I2-list" | "I3-delete" => admins(plain, None),
             "WU1" | "WU3" => of(registry, Some(json!({ "images": ["a"] }))),
+            "IM1" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
+            "IM2" => Case::new(About::Group, format!("{}?image=a", filled(&registry.to_string())), None),
+            "IM3" => of(upstream, Some(json!({ "image": "a" }))),
             "WU2" | "WU4" => of(registry, None),
             "ST3" => admins(plain, None),
             "K2" | "S2" | "ST2" | "T5" => admins(plain, Some(json!({}))),

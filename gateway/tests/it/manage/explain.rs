@@ -205,7 +205,8 @@ async fn the_first_upstream_to_ask_does_not_show_the_pulls_of_another_group() {
 async fn the_explanation_follows_the_layers_into_the_store_and_out_of_it() {
     let (office, image) = office().await;
     let explained = async || office.reader().get(&path("team/app:1")).await.body;
-    let stored_blobs = |count: u64| json!([{ "platform": null, "blobs": 2, "stored_blobs": count }]);
+    let bytes: u64 = image.blobs().map(|blob| blob.size()).sum();
+    let stored_blobs = |count: u64| json!([{ "platform": null, "blobs": 2, "stored_blobs": count, "bytes": bytes }]);
     office.world.get(&manifest("team/app", "1")).await;
     eventually("only the manifest is stored", async || explained().await["stored_images"] == stored_blobs(0)).await;
     for content in image.blobs() {

@@ -1,6 +1,7 @@
 //! Tests the management API over real HTTP.
 
 mod access_matrix;
+mod activity;
 mod adoption;
 mod calls;
 mod cleanup;
@@ -11,6 +12,7 @@ mod explain;
 mod failures;
 mod groups;
 mod identity;
+mod images;
 mod keys;
 mod links;
 mod openapi;

@@ -100,6 +100,7 @@ pub(crate) async fn components(
     let segments = objects.segments();
     let store = roadstead_storage::open::stack(objects, &storage, &telemetry.meter());
     Some(Components {
+        nodes: None,
         meta: Arc::clone(&meta) as Arc<_>,
         leases: meta,
         store,

@@ -1,0 +1,31 @@
+//! Whether a start prints the link that signs the operator in to the web interface.
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+
+use roadstead_proto::domain::configuration::Configuration;
+use roadstead_proto::domain::secret::Secret;
+use roadstead_ui::SignInLink;
+
+use crate::settings::Settings;
+
+/// A link for the first start of a server that only this machine reaches. `stored` is the configuration before this start.
+pub(super) fn create(
+    stored: &Configuration,
+    settings: &Settings,
+    listen: SocketAddr,
+    admin_token: &Secret,
+) -> Option<SignInLink> {
+    let is_wanted = stored.tokens.is_empty() && settings.is_local(listen) && !is_output_logged().unwrap_or(true);
+    is_wanted.then(|| SignInLink::new(admin_token.clone())).flatten()
+}
+
+/// Whether standard output is a file or the journal of systemd, which other users may be able to read.
+fn is_output_logged() -> io::Result<bool> {
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?).metadata()?;
+    let stream = format!("{}:{}", output.dev(), output.ino());
+    Ok(output.is_file() || std::env::var("JOURNAL_STREAM").is_ok_and(|journal| journal == stream))
+}

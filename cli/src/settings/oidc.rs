@@ -1,0 +1,83 @@
+//! `[oidc]`: sign-in to the web interface by OpenID Connect.
+
+use std::path::PathBuf;
+
+use roadstead_gateway::config::OidcClient;
+use roadstead_proto::domain::identity::WebUrlError;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use super::secret_reference::{SecretError, SecretReference, Variable};
+use super::storage_options::is_default;
+
+// Not a doc comment: clap would print it instead of the description of the command.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, clap::Args)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct OidcOptions {
+    /// Issuer of the OpenID Connect provider at which people sign in, such as `https://gitlab.example.com`
+    #[arg(id = "oidc-issuer", long, value_name = "URL")]
+    issuer: Option<String>,
+    /// Client id at that provider. The claim rules of the identity provider with this issuer and this audience decide on access
+    #[arg(id = "oidc-client-id", long, value_name = "ID")]
+    client_id: Option<String>,
+    /// File with the client secret; none for a public client
+    #[arg(id = "oidc-client-secret-file", long, value_name = "FILE")]
+    client_secret_file: Option<PathBuf>,
+    /// Environment variable with the client secret
+    #[arg(id = "oidc-client-secret-env", long, value_name = "VARIABLE")]
+    client_secret_env: Option<String>,
+    /// Scope to request besides `openid`, `profile` and `email`, such as `groups`. May be repeated
+    #[arg(id = "oidc-scopes", long = "oidc-scope", value_name = "SCOPE", value_delimiter = ',')]
+    scopes: Vec<String>,
+    /// Parsed only to be rejected with a better message than "unknown field".
+    #[arg(skip)]
+    #[serde(skip_serializing)]
+    client_secret: Option<IgnoredAny>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OidcError {
+    #[error("[oidc] needs both `issuer` and `client_id`; set them, or remove its other keys")]
+    Incomplete,
+    #[error("the issuer of [oidc] {0}; write it as the provider does in its ID tokens")]
+    Issuer(WebUrlError),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+}
+
+impl OidcOptions {
+    /// Reads the secret. `None` if no option is set.
+    pub(super) fn client(&self, variable: Variable<'_>) -> Result<Option<OidcClient>, OidcError> {
+        if is_default(self) {
+            return Ok(None);
+        }
+        let id = self.client_id.clone().filter(|id| !id.is_empty());
+        let (issuer, id) = self.issuer.as_ref().zip(id).ok_or(OidcError::Incomplete)?;
+        let secret = SecretReference {
+            table: "[oidc]",
+            key: "client_secret",
+            is_in_configuration: self.client_secret.is_some(),
+            file: self.client_secret_file.as_deref(),
+            env: self.client_secret_env.as_deref(),
+        };
+        let issuer = issuer.parse().map_err(OidcError::Issuer)?;
+        Ok(Some(OidcClient { issuer, id, secret: secret.read(variable)?, scopes: self.scopes.clone() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incomplete_options_and_a_secret_in_the_file_are_refused() {
+        for (text, part) in [
+            ("client_id = 'web'", "needs both"),
+            ("issuer = 'gitlab.example'\nclient_id = 'web'", "must be an http or https URL"),
+            ("issuer = 'https://a.example'\nclient_id = 'web'\nclient_secret = 'hunter2'", "set `client_secret_file`"),
+        ] {
+            let error = toml::from_str::<OidcOptions>(text).unwrap().client(&|_| None).unwrap_err().to_string();
+            assert!(error.contains(part) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}

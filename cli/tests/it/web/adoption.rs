@@ -1,0 +1,38 @@
+//! The adoption page, after a real pull.
+
+use reqwest::Method;
+use reqwest::header::CONTENT_DISPOSITION;
+use roadstead_loadtest::registry::{Config, Upstream};
+
+use super::Visitor;
+use crate::process::TIMEOUT;
+use crate::world::{TAG, World};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    assert_eq!(admin.open("/ui/adoption").await.headline(), "No upstream of a registry is marked as hardened.");
+
+    let hardened = Upstream::start(Config::default()).await.unwrap();
+    hardened.push("demo", "1-debian13", &world.image);
+    let add = format!("{}/api/v1/registries/1/upstreams?name=dhi&hardened=true&url={}", roadstead.url, hardened.url());
+    world.client.post(add).bearer_auth(world.admin_token()).send().await.unwrap().error_for_status().unwrap();
+    world.pull(&roadstead, TAG).await;
+    let counted =
+        async { while admin.open("/ui/adoption").await.headline() != "No pull uses a hardened image. 100 % could." {} };
+    tokio::time::timeout(TIMEOUT, counted).await.expect("the pull is counted");
+
+    let csv = admin.request(Method::GET, "/ui/adoption/csv").send().await.unwrap();
+    assert_eq!(csv.headers()[CONTENT_DISPOSITION], "attachment; filename=\"adoption.csv\"");
+    assert!(csv.text().await.unwrap().contains("library/demo,1,2,demo,1-debian13"));
+
+    let trial = "/ui/adoption?deny=library/demo&upstream_id=1";
+    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    for (visitor, may_add) in [(&admin, true), (&reader, false)] {
+        let html = visitor.open(trial).await.html;
+        assert!(html.contains("It would have refused 1 pull of 1 account in 1 team."), "{html}");
+        assert_eq!(html.contains(r#"action="/ui/upstreams/1/rules""#), may_add);
+    }
+}

@@ -1,0 +1,64 @@
+//! The list of images, the page of one, and the search.
+
+use super::Visitor;
+use crate::world::{TAG, World};
+
+const PAGE: &str = "/ui/images/library/demo:1?registry=1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
+    assert_eq!(maintainer.open(PAGE).await.headline(), "library/demo:1 is not cached yet.");
+
+    assert_eq!(maintainer.send(PAGE, &[]).await.location, PAGE);
+    world.until_recorded(&roadstead).await;
+    let headline = maintainer.open(PAGE).await.headline();
+    assert!(headline.starts_with("library/demo:1 is cached and fresh until"), "{headline}");
+
+    let purge = [("change", "purge"), ("image", "1/library/demo"), ("confirmed", "yes")];
+    // A change ends the listing that the gateway keeps.
+    Visitor::with_role(&world, &roadstead, "reader").await;
+    assert_eq!(maintainer.open("/ui/images").await.headline(), "1 image takes 1.05 MB.");
+    assert_eq!(maintainer.send("/ui/images", &purge[..2]).await.headline(), "Purge library/demo?");
+    assert_eq!(maintainer.send("/ui/images", &purge).await.location, "/ui/images");
+    assert_eq!(maintainer.open("/ui/images").await.headline(), "No image is cached yet.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_can_neither_purge_nor_download() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    for target in ["/ui/images", PAGE] {
+        let page = reader.open(target).await;
+        assert!(page.html.contains("<b>demo</b>") && !page.html.contains("Purge"), "{}", page.html);
+    }
+    let purge = [("change", "purge"), ("image", "1/library/demo"), ("confirmed", "yes")];
+    assert_eq!(reader.send("/ui/images", &purge).await.status, 403);
+    assert_eq!(reader.send(PAGE, &[]).await.status, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_with_one_hit_leads_to_it() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let digest = world.image.digest();
+    let by_digest = format!("/ui/images/library/demo@{digest}?registry=1");
+    for (text, expected) in [
+        ("demo", "/ui/images/library/demo?registry=1"),
+        ("docker%20pull%20demo:1", PAGE),
+        (&digest["sha256:".len()..][..12], by_digest.as_str()),
+        ("local", "/ui/upstreams/1"),
+        ("audit%20log", "/ui/audit"),
+        ("manifest%20unknown", "/ui/why?q=manifest%20unknown"),
+    ] {
+        assert_eq!(admin.open(&format!("/ui/search?q={text}")).await.location, expected, "{text}");
+    }
+}

@@ -1,0 +1,88 @@
+//! The web interface, as a browser without JavaScript uses it. `.ci/web` tests it in a real one.
+
+mod adoption;
+mod images;
+mod issuer;
+mod live;
+mod protection;
+mod registries;
+mod settings;
+mod sign_in;
+
+use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
+use reqwest::{Client, Method, RequestBuilder};
+
+use crate::process::Roadstead;
+use crate::world::World;
+
+/// A browser with a session.
+struct Visitor {
+    client: Client,
+    url: String,
+    cookie: String,
+}
+
+/// The answer to a request of a visitor.
+struct Page {
+    status: u16,
+    /// Where a redirect leads; otherwise empty.
+    location: String,
+    html: String,
+}
+
+impl Visitor {
+    async fn sign_in(world: &World, roadstead: &Roadstead, token: &str) -> Self {
+        let visitor = Self { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
+        let response = visitor.form("/ui/sign-in", &[("token", token)]).send().await.unwrap();
+        assert_eq!(response.status(), 303);
+        let cookie = response.headers()[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
+        Self { cookie, ..visitor }
+    }
+
+    async fn admin(world: &World, roadstead: &Roadstead) -> Self {
+        Self::sign_in(world, roadstead, &world.admin_token()).await
+    }
+
+    /// Signs in with a new token of the first group, which is named like its role.
+    async fn with_role(world: &World, roadstead: &Roadstead, role: &str) -> Self {
+        let request = world.client.post(format!("{}/api/v1/tokens?name={role}&role={role}&group_id=1", roadstead.url));
+        let answer = request.bearer_auth(world.admin_token()).send().await.unwrap().text().await.unwrap();
+        let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
+        Self::sign_in(world, roadstead, answer["token"].as_str().unwrap()).await
+    }
+
+    fn request(&self, method: Method, target: &str) -> RequestBuilder {
+        self.client.request(method, format!("{}{target}", self.url)).header(COOKIE, &self.cookie)
+    }
+
+    fn form(&self, target: &str, fields: &[(&str, &str)]) -> RequestBuilder {
+        let body = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        self.request(Method::POST, target).header(ORIGIN, &self.url).body(body)
+    }
+
+    async fn open(&self, target: &str) -> Page {
+        Page::of(self.request(Method::GET, target)).await
+    }
+
+    async fn send(&self, target: &str, fields: &[(&str, &str)]) -> Page {
+        Page::of(self.form(target, fields)).await
+    }
+}
+
+impl Page {
+    async fn of(request: RequestBuilder) -> Self {
+        let response = request.send().await.unwrap();
+        let location = response.headers().get(LOCATION).map(|value| value.to_str().unwrap().to_owned());
+        let status = response.status().as_u16();
+        Self { status, location: location.unwrap_or_default(), html: response.text().await.unwrap() }
+    }
+
+    /// The text of the `<h1>`, without elements in it and with plain spaces.
+    fn headline(&self) -> String {
+        let (_, rest) =
+            self.html.split_once("<h1").unwrap_or_else(|| panic!("no headline: {} {}", self.status, self.html));
+        let (inner, _) = rest.split_once("</h1>").unwrap();
+        let texts = inner.split('<').filter_map(|part| part.split_once('>')).map(|(_, text)| text);
+        texts.collect::<String>().replace('\u{a0}', " ").trim().to_owned()
+    }
+}

@@ -1,0 +1,95 @@
+//! What protects the pages: sessions, origins, roles, escaping and headers.
+
+use reqwest::Method;
+use reqwest::header::{ACCEPT, CONTENT_SECURITY_POLICY, COOKIE, ORIGIN};
+
+use super::{Page, Visitor};
+use crate::world::{TAG, World};
+
+const PAGES: [&str; 13] = [
+    "/ui/",
+    "/ui/registries/1",
+    "/ui/registries/1/add",
+    "/ui/registries/1/edit",
+    "/ui/upstreams",
+    "/ui/upstreams/1",
+    "/ui/images",
+    "/ui/adoption",
+    "/ui/live",
+    "/ui/cluster",
+    "/ui/audit",
+    "/ui/why",
+    "/ui/settings/tokens",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_browser_is_led_from_the_root_to_the_pages() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let browser = Page::of(world.client.get(&roadstead.url).header(ACCEPT, "text/html,*/*")).await;
+    assert_eq!(browser.location, "/ui/");
+    let client = Page::of(world.client.get(&roadstead.url)).await;
+    assert_eq!(client.status, 404);
+    assert!(client.html.starts_with(r#"{"errors":"#), "{}", client.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_page_needs_a_session_and_the_api_ignores_it() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    for page in PAGES {
+        let answer = Page::of(world.client.get(format!("{}{page}", roadstead.url))).await;
+        assert!(answer.location.starts_with("/ui/sign-in"), "{page}: {}", answer.status);
+    }
+    let admin = Visitor::admin(&world, &roadstead).await;
+    assert_eq!(admin.open("/api/v1/whoami").await.status, 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_form_of_another_site_changes_nothing() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let forged = world.client.post(format!("{}/ui/upstreams/1/delete", roadstead.url)).body("confirmed=local");
+    let forged = forged.header(COOKIE, &admin.cookie).header(ORIGIN, "https://attacker.example");
+    assert_eq!(Page::of(forged).await.status, 403);
+    assert_eq!(admin.open("/ui/upstreams/1").await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_cannot_send_the_forms_that_its_pages_lack() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    for (target, fields) in [
+        ("/ui/upstreams/1/delete", &[("confirmed", "local")][..]),
+        ("/ui/upstreams/1/rules", &[("rule", "deny **"), ("confirmed", "yes")]),
+        ("/ui/registries/1/move", &[("link", "1"), ("position", "1")]),
+        ("/ui/registries/1/warm-up", &[("images", "demo:1")]),
+        ("/ui/registries/new", &[("name", "mine")]),
+    ] {
+        assert_eq!(reader.send(target, fields).await.status, 403, "{target}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn markup_in_names_is_shown_as_text_under_a_strict_policy() {
+    const MARKUP: &str = r#""'><marquee>"#;
+    let world = World::new().await;
+    let roadstead = world.start();
+    world.pull(&roadstead, TAG).await;
+    let admin = Visitor::admin(&world, &roadstead).await;
+    assert_eq!(admin.send("/ui/registries/1/edit", &[("name", MARKUP), ("description", MARKUP)]).await.status, 303);
+    let url = world.upstream.url();
+    let upstream = [("name", MARKUP), ("url", &url), ("validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+    assert_eq!(admin.send("/ui/upstreams/1", &upstream).await.status, 303);
+
+    for page in PAGES {
+        let response = admin.request(Method::GET, &format!("{page}?q=%22%3E%3Cmarquee%3E")).send().await.unwrap();
+        assert_eq!(response.status(), 200, "{page}");
+        let policy = response.headers()[CONTENT_SECURITY_POLICY].to_str().unwrap();
+        assert!(policy.contains("script-src 'self';") && policy.contains("frame-ancestors 'none'"), "{page}: {policy}");
+        assert!(!response.text().await.unwrap().contains("<marquee"), "{page}");
+    }
+    assert!(admin.open("/ui/registries/1").await.html.contains("marquee"));
+}

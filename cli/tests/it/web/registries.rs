@@ -1,0 +1,61 @@
+//! Registries, their upstreams, rules and warm-ups.
+
+use super::Visitor;
+use crate::world::{TAG, World};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_whose_test_fails_is_added_only_on_request() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let add = async |action| {
+        let times = [("validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let fields = [("name", "down"), ("url", "http://127.0.0.1:9"), ("action", action), times[0], times[1]];
+        admin.send("/ui/registries/1/add", &fields).await
+    };
+
+    assert_eq!(add("save").await.headline(), "“down” cannot be reached with these settings.");
+    assert_eq!(admin.open("/ui/registries/1").await.headline(), "“default” asks 1 upstream.");
+    assert_eq!(add("force").await.location, "/ui/registries/1");
+    assert_eq!(admin.open("/ui/registries/1").await.headline(), "“default” asks 2 upstreams.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_refuses() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let rule = ("rule", "deny library/demo");
+
+    assert_eq!(admin.send("/ui/upstreams/1/rules", &[rule]).await.headline(), "Add the rule “deny library/demo”?");
+    world.pull(&roadstead, TAG).await;
+    admin.send("/ui/upstreams/1/rules", &[rule, ("confirmed", "yes")]).await;
+    assert_eq!(world.get(&roadstead, "manifests/1").await.status(), 403);
+    let why = admin.send("/ui/why", &[("text", "library/demo:1")]).await;
+    assert_eq!(why.headline(), "The pull failed because a rule denies this image.");
+
+    admin.send("/ui/upstreams/1/rules/delete", &[rule, ("confirmed", "yes")]).await;
+    world.pull(&roadstead, TAG).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_registry_is_deleted_only_after_its_name_was_typed() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+
+    assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "yes")]).await.headline(), "Delete “default”?");
+    assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "default")]).await.status, 303);
+    assert_eq!(admin.open("/ui/").await.headline(), "Nothing can be pulled yet.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warm_up_reports_each_image() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+
+    let page = admin.send("/ui/registries/1/warm-up", &[("images", "library/demo:1\nlibrary/missing:1")]).await;
+    assert_eq!(page.html.matches("is cached").count(), 1, "{}", page.html);
+    assert!(page.html.contains("<b>missing</b>:1") && page.html.contains("Finished."), "{}", page.html);
+}

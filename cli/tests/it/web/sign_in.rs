@@ -1,0 +1,155 @@
+//! Sign-in by token, by the link of the first start and by OpenID Connect, and sign-out.
+
+use std::sync::Arc;
+
+use reqwest::header::{CONTENT_TYPE, LOCATION, SET_COOKIE};
+use reqwest::{Method, RequestBuilder};
+use serde_json::{Value, json};
+
+use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer};
+use super::{Page, Visitor};
+use crate::process::Roadstead;
+use crate::world::World;
+
+/// A page that needs a session and no data.
+const PAGE: &str = "/ui/keys";
+
+fn stranger(world: &World, roadstead: &Roadstead) -> Visitor {
+    Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() }
+}
+
+/// Sends a request that is answered with a redirect, and keeps the first cookie. Returns where the redirect leads.
+async fn follow(request: RequestBuilder, visitor: &mut Visitor) -> String {
+    let response = request.send().await.unwrap();
+    assert_eq!(response.status(), 303, "{}", response.text().await.unwrap());
+    visitor.cookie = response.headers()[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
+    response.headers()[LOCATION].to_str().unwrap().to_owned()
+}
+
+/// Returns the address at the provider.
+async fn begin(visitor: &mut Visitor) -> String {
+    follow(visitor.request(Method::GET, &format!("/ui/sign-in/oidc?next={PAGE}")), visitor).await
+}
+
+async fn api(world: &World, roadstead: &Roadstead, method: Method, path: &str, body: Value) -> Value {
+    let request = world.client.request(method, format!("{}/api/v1/{path}", roadstead.url));
+    let request = request.bearer_auth(world.admin_token()).header(CONTENT_TYPE, "application/json");
+    let response = request.body(body.to_string()).send().await.unwrap().error_for_status().unwrap();
+    serde_json::from_str(&response.text().await.unwrap()).unwrap_or_default()
+}
+
+fn start_with(world: &World, issuer: &Issuer) -> Roadstead {
+    let secret = world.write("oidc.secret", CLIENT_SECRET);
+    let args = ["--oidc-issuer", &issuer.url, "--oidc-client-id", CLIENT_ID, "--oidc-client-secret-file", &secret];
+    Roadstead::start(world.serve(&args))
+}
+
+fn rule(group: &str, role: &str) -> Value {
+    json!({"provider_id": 1, "group_id": 1, "role": role, "claims": {"groups": group}})
+}
+
+/// A server at which members of `platform` are maintainers.
+async fn with_provider() -> (World, Arc<Issuer>, Roadstead) {
+    let (world, issuer) = (World::new().await, Issuer::start().await);
+    let roadstead = start_with(&world, &issuer);
+    let provider = json!({"name": "Company", "kind": "generic", "issuer": issuer.url, "audience": CLIENT_ID});
+    api(&world, &roadstead, Method::POST, "identity_providers", provider).await;
+    api(&world, &roadstead, Method::POST, "claim_rules", rule("platform", "maintainer")).await;
+    (world, issuer, roadstead)
+}
+
+fn ada() -> Value {
+    json!({"email": "ada@example.com", "groups": ["guild", "platform"]})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_has_the_role_of_the_claim_rule_until_its_claims_change() {
+    let (world, issuer, roadstead) = with_provider().await;
+    let mut visitor = stranger(&world, &roadstead);
+    assert!(visitor.open("/ui/sign-in").await.html.contains("Continue with Company"));
+    let callback = issuer.authorize(&begin(&mut visitor).await, ada());
+
+    // Another process finishes the sign-in, as another gateway behind a load balancer does.
+    roadstead.stop();
+    let roadstead = start_with(&world, &issuer);
+    visitor.url.clone_from(&roadstead.url);
+    assert_eq!(follow(visitor.request(Method::GET, &callback), &mut visitor).await, PAGE);
+    assert!(visitor.open(PAGE).await.html.contains("ada@example.com (maintainer)"));
+
+    api(&world, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
+    assert!(visitor.open(PAGE).await.html.contains("ada@example.com (reader)"));
+    api(&world, &roadstead, Method::PUT, "claim_rules/1", rule("security", "admin")).await;
+    assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_sign_in_says_why() {
+    let (world, issuer, roadstead) = with_provider().await;
+    let mut visitor = stranger(&world, &roadstead);
+    for (claims, headline) in [
+        (json!({"groups": ["sales"]}), "No claim rule gives you access."),
+        (json!({"groups": ["platform"], "nonce": "other"}), "The ID token of the identity provider is refused."),
+        (json!({"groups": ["platform"], "aud": "other"}), "The ID token of the identity provider is refused."),
+    ] {
+        let callback = issuer.authorize(&begin(&mut visitor).await, claims);
+        assert_eq!(visitor.open(&callback).await.headline(), headline);
+        assert_eq!(visitor.open(&callback).await.headline(), "The identity provider refuses this sign-in.");
+    }
+
+    let callback = issuer.authorize(&begin(&mut visitor).await, ada());
+    let denied = format!("{}&error=access_denied", callback.split_once("&code=").unwrap().0);
+    assert!(visitor.open(&denied).await.html.contains("“access_denied”"));
+
+    let mut victim = stranger(&world, &roadstead);
+    assert_eq!(victim.open(&callback).await.headline(), "This sign-in has expired.");
+    begin(&mut victim).await;
+    assert_eq!(victim.open(&callback).await.headline(), "This sign-in has expired.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn id_tokens_and_tokens_for_pulls_begin_no_session() {
+    let (world, issuer, roadstead) = with_provider().await;
+    let login = api(&world, &roadstead, Method::POST, "login_tokens", json!({})).await;
+    let request = world.client.get(format!("{}/jwt/auth?service=dependency_proxy", roadstead.url));
+    let issued = request.basic_auth("admin", Some(world.admin_token())).send().await.unwrap().text().await.unwrap();
+    let issued: Value = serde_json::from_str(&issued).unwrap();
+    // A CI job can choose the audience of its ID token.
+    let of_a_job = issuer.id_token(&ada());
+
+    for token in [login["token"].as_str().unwrap(), issued["token"].as_str().unwrap(), &of_a_job] {
+        assert_eq!(stranger(&world, &roadstead).send("/ui/sign-in", &[("token", token)]).await.status, 403);
+        let whoami = world.client.get(format!("{}/api/v1/whoami", roadstead.url)).bearer_auth(token);
+        assert_eq!(whoami.send().await.unwrap().status(), 401);
+    }
+    roadstead.logged("sign-ins with wrong credentials were refused");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_link_of_the_first_start_signs_in_once() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    assert_eq!(roadstead.field("Web UI"), format!("{}/ui/", roadstead.url));
+    let line = roadstead.printed_line(&format!("  {}/ui/sign-in/once?code=", roadstead.url));
+    let link = line.trim().strip_prefix(&roadstead.url).unwrap();
+    let mut visitor = stranger(&world, &roadstead);
+    let opened = |visitor: &Visitor, site: &str| visitor.request(Method::GET, link).header("sec-fetch-site", site);
+
+    assert_eq!(Page::of(opened(&visitor, "cross-site")).await.status, 200, "another site only gets the form");
+    assert_eq!(follow(opened(&visitor, "none"), &mut visitor).await, "/ui/");
+    assert_eq!(visitor.open(PAGE).await.status, 200);
+    assert_eq!(stranger(&world, &roadstead).send(link, &[]).await.headline(), "This link no longer signs in.");
+
+    assert!(!roadstead.stop().logged.contains(link.split_once('=').unwrap().1));
+    assert!(!world.start().stop().printed.contains("code="));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_the_cookie_is_refused_after_sign_out() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let (visitor, colleague) = (Visitor::admin(&world, &roadstead).await, Visitor::admin(&world, &roadstead).await);
+
+    assert_eq!(visitor.send("/ui/sign-out", &[]).await.location, "/ui/sign-in");
+    assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"));
+    assert_eq!(colleague.open(PAGE).await.status, 200);
+}

@@ -1,0 +1,93 @@
+//! Sign-in of people at an OpenID Connect provider, as the web interface uses it.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::HeaderValue;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::domain::limits;
+use roadstead_proto::domain::secret::Secret;
+use tracing::{info, warn};
+use url::Url;
+
+use super::services::Services;
+use crate::auth::jobs::code_flow::{Attempt, CodeFlow, SignInError};
+use crate::auth::jwt;
+use crate::client_address::ClientNetwork;
+use crate::concurrency::ConcurrencyLimits;
+use crate::meta::configuration_watch::Snapshots;
+use crate::refused_sign_ins::RefusedSignIns;
+
+/// One client must not take all requests to the provider's token endpoint.
+const SIGN_INS_OF_A_CLIENT_MAX: usize = 2;
+const SIGN_INS_MAX: usize = 1024;
+
+/// Turns a sign-in at the provider into a token for the management API.
+#[derive(Clone)]
+pub struct ProviderSignIn {
+    flow: Arc<CodeFlow>,
+    sign_ins: ConcurrencyLimits<ClientNetwork>,
+    snapshots: Arc<Snapshots>,
+    refused_sign_ins: Arc<RefusedSignIns>,
+    clock: Arc<dyn Clock>,
+}
+
+impl ProviderSignIn {
+    pub(super) fn of(services: &Services) -> Option<Self> {
+        Some(Self {
+            flow: services.code_flow.clone()?,
+            sign_ins: ConcurrencyLimits::new(SIGN_INS_MAX, SIGN_INS_OF_A_CLIENT_MAX),
+            snapshots: Arc::clone(&services.fetch.snapshots),
+            refused_sign_ins: Arc::clone(&services.refused_sign_ins),
+            clock: Arc::clone(&services.fetch.clock),
+        })
+    }
+
+    /// The name of the identity provider; `None` until an admin has created it.
+    pub fn provider_name(&self) -> Option<String> {
+        let snapshot = self.snapshots.current();
+        self.flow.provider(&snapshot).ok().map(|provider| provider.settings.name.as_str().to_owned())
+    }
+
+    /// Returns where to send the browser, and what it must keep until it returns to `redirect_uri`.
+    pub async fn begin(&self, redirect_uri: String) -> Result<(Url, Attempt), SignInError> {
+        let snapshot = self.snapshots.current();
+        self.flow.begin(redirect_uri, &snapshot).await.inspect_err(log)
+    }
+
+    /// Returns a token for the length of a session. Refused codes are audited and delayed like wrong tokens.
+    pub async fn finish(
+        &self,
+        attempt: &Attempt,
+        code: &str,
+        client: IpAddr,
+        request: &HeaderValue,
+    ) -> Result<Secret, SignInError> {
+        let network = ClientNetwork::from(client);
+        let Ok(_slot) = tokio::time::timeout(limits::IDENTITY_TIMEOUT, self.sign_ins.take(&network)).await else {
+            return Err(SignInError::Unavailable("too many sign-ins come from this address".to_owned()));
+        };
+        let result = self.session_token(attempt, code).await.inspect_err(log);
+        if matches!(result, Err(SignInError::Refused(_) | SignInError::IdToken(_))) {
+            self.refused_sign_ins.add(client, request).await;
+        }
+        result
+    }
+
+    async fn session_token(&self, attempt: &Attempt, code: &str) -> Result<Secret, SignInError> {
+        self.snapshots.wait_for_signing_key().await;
+        let snapshot = self.snapshots.current();
+        let grant = self.flow.finish(attempt, code, &snapshot).await?;
+        let token = jwt::issue_for_session(&snapshot.signing, &grant, self.clock.now());
+        let token = token.map_err(|error| SignInError::Unavailable(error.to_string()))?;
+        info!(name = grant.name, "a person signed in to the web interface");
+        Ok(token)
+    }
+}
+
+fn log(error: &SignInError) {
+    match error {
+        SignInError::Unavailable(_) => warn!(%error, "sign-in by OpenID Connect failed"),
+        _ => info!(%error, "sign-in by OpenID Connect refused"),
+    }
+}

@@ -1,0 +1,40 @@
+//! What a web interface is given, and which requests it answers. The pages are in the crate `roadstead-ui`.
+
+use std::sync::Arc;
+
+use http::Method;
+use http::header::ACCEPT;
+use http::request::Parts;
+use roadstead_proto::clock::Clock;
+use tokio_util::sync::CancellationToken;
+
+use super::provider_sign_in::ProviderSignIn;
+use crate::auth::challenge::PublicUrl;
+use crate::seal::Keyring;
+use crate::server::RequestHandler;
+
+/// The parts of a gateway that a web interface uses.
+#[derive(Clone)]
+pub struct Backend {
+    /// The management API. Pages read and change nothing in another way.
+    pub api: Arc<dyn RequestHandler>,
+    /// Encrypts cookies, so that every gateway of the cluster can read them.
+    pub keyring: Arc<Keyring>,
+    /// `None` unless sign-in by OpenID Connect is configured.
+    pub provider: Option<ProviderSignIn>,
+    pub public_url: PublicUrl,
+    pub clock: Arc<dyn Clock>,
+    /// Cancelled when the gateway drains. Event streams end then, or they would hold up the shutdown.
+    pub draining: CancellationToken,
+}
+
+/// Whether a request is for `/ui`, or that of a browser for `/`.
+pub(super) fn is_for_pages(head: &Parts) -> bool {
+    match head.uri.path() {
+        "/" => {
+            let accepted = head.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+            head.method == Method::GET && accepted.is_some_and(|types| types.contains("text/html"))
+        }
+        path => path == "/ui" || path.starts_with("/ui/"),
+    }
+}

@@ -1,0 +1,112 @@
+//! What a request says without a session: its address, the theme, the time zone, and cookies.
+
+use std::time::Duration;
+
+use http::header::COOKIE;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Uri};
+use percent_encoding::percent_decode_str;
+use roadstead_gateway::Backend;
+
+use crate::fields::{Fields, escape};
+use crate::format::LocalClock;
+
+/// Cookies are named `roadstead-…`.
+pub const THEME: &str = "theme";
+/// What the previous request has changed. The next page shows it once.
+pub const NOTICE: &str = "notice";
+/// Minutes east of UTC. `page.js` sets it.
+const ZONE: &str = "zone";
+
+pub struct Browser {
+    /// Such as `https://images.example.com`.
+    pub base_url: String,
+    pub uri: Uri,
+    pub headers: HeaderMap,
+    pub query: Fields,
+    /// Empty for a GET request.
+    pub form: Fields,
+    pub clock: LocalClock,
+}
+
+impl Browser {
+    pub fn new(backend: &Backend, head: &Parts, form: Fields) -> Self {
+        let zone = find_cookie(&head.headers, &format!("roadstead-{ZONE}")).and_then(|minutes| minutes.parse().ok());
+        Self {
+            base_url: backend.public_url.of(head),
+            uri: head.uri.clone(),
+            headers: head.headers.clone(),
+            query: Fields::parse(head.uri.query().unwrap_or_default().as_bytes()),
+            form,
+            clock: LocalClock::new(backend.clock.now(), zone.unwrap_or(0)),
+        }
+    }
+
+    /// The host and port that clients pull from.
+    pub fn host(&self) -> &str {
+        self.base_url.split('/').nth(2).unwrap_or_default()
+    }
+
+    /// The path and query of the request.
+    pub fn target(&self) -> &str {
+        self.uri.path_and_query().map_or("/ui/", |target| target.as_str())
+    }
+
+    /// Whether htmx sent the request to update a part of the page.
+    pub fn is_partial(&self) -> bool {
+        self.headers.contains_key("hx-request")
+    }
+
+    pub fn cookie(&self, name: &str) -> Option<String> {
+        find_cookie(&self.headers, &self.cookie_name(name))
+    }
+
+    /// The value of `Set-Cookie`. A lifetime of zero deletes the cookie.
+    pub fn set_cookie(&self, name: &str, value: &str, lifetime: Duration) -> HeaderValue {
+        // Lax, so that links from other sites open signed in. `serve` refuses their forms.
+        let scope = if self.is_secure() { "Path=/; Secure" } else { "Path=/ui" };
+        let name = self.cookie_name(name);
+        let cookie =
+            format!("{name}={}; Max-Age={}; {scope}; HttpOnly; SameSite=Lax", escape(value), lifetime.as_secs());
+        HeaderValue::from_str(&cookie).expect("the value is escaped")
+    }
+
+    fn is_secure(&self) -> bool {
+        self.base_url.starts_with("https:")
+    }
+
+    /// Other hosts of the domain cannot set a cookie with the prefix `__Host-`.
+    fn cookie_name(&self, name: &str) -> String {
+        format!("{}roadstead-{name}", if self.is_secure() { "__Host-" } else { "" })
+    }
+}
+
+fn find_cookie(headers: &HeaderMap, wanted: &str) -> Option<String> {
+    let lines = headers.get_all(COOKIE).into_iter().filter_map(|line| std::str::from_utf8(line.as_bytes()).ok());
+    let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+    let (_, value) = cookies.find(|(name, _)| *name == wanted)?;
+    Some(percent_decode_str(value).decode_utf8().ok()?.into_owned())
+}
+
+/// An address that a request asks to be sent to, if it is a page of this interface. Otherwise the overview.
+pub fn local_target(wanted: &str) -> &str {
+    let is_plain = wanted.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    let path = wanted.split(['?', '#']).next().unwrap_or_default();
+    // Browsers resolve `..` and `%2e%2e`, which could leave `/ui`.
+    let stays = path.split('/').all(|segment| !segment.starts_with(['.', '%']));
+    if wanted.starts_with("/ui/") && is_plain && stays { wanted } else { "/ui/" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_stays_within_the_interface() {
+        assert_eq!(local_target("/ui/images?q=a/../b"), "/ui/images?q=a/../b");
+        for wanted in ["", "https://a.example", "//a.example", "/ui/..//a", "/ui/%2e%2e/v2", "/ui/\\a", "/ui/\r\nA: b"]
+        {
+            assert_eq!(local_target(wanted), "/ui/", "{wanted}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Values over time, as SVG.
+//!
+//! The outer element has no `viewBox`, so text and grid keep their size at every width. Only the curves are stretched.
+
+use std::fmt::Write as _;
+
+use askama::Template;
+
+const TOP: f64 = 20.0;
+const BOTTOM: f64 = 22.0;
+/// Labels on the time axis. Phones show every second one.
+const TIME_LABELS: usize = 7;
+
+/// An area, drawn over those before it.
+pub struct Series {
+    pub name: &'static str,
+    /// A class such as `f-accent-soft`.
+    pub fill: &'static str,
+    /// A class such as `l-accent`, or empty for no line.
+    pub line: &'static str,
+    /// One for each time.
+    pub values: Vec<f64>,
+}
+
+/// A chart with its heading and key.
+#[derive(Template)]
+#[template(path = "components/chart.html")]
+pub struct Chart {
+    pub title: String,
+    /// The message of the chart with its numbers, for screen readers.
+    pub summary: String,
+    pub height: f64,
+    /// For each value: the time on the axis, and the time under the pointer.
+    pub times: Vec<(String, String)>,
+    pub series: Vec<Series>,
+    /// Writes a value with its unit.
+    pub unit: fn(f64) -> String,
+}
+
+html_safe!(Chart);
+
+impl Chart {
+    fn axis(&self) -> f64 {
+        self.height - BOTTOM
+    }
+
+    fn largest(&self) -> f64 {
+        self.series.iter().flat_map(|series| &series.values).copied().fold(2.0, f64::max)
+    }
+
+    /// The height and the label of both grid lines.
+    fn grid(&self) -> Vec<(String, String)> {
+        let largest = self.largest();
+        let step = grid_step(largest);
+        let line =
+            |value: f64| (format!("{:.1}", self.axis() - value / largest * (self.axis() - TOP)), (self.unit)(value));
+        vec![line(step), line(2.0 * step)]
+    }
+
+    fn curve(&self, series: &Series) -> String {
+        let largest = self.largest();
+        let last = series.values.len().saturating_sub(1).max(1) as f64;
+        let mut path = String::new();
+        for (index, value) in series.values.iter().enumerate() {
+            let command = if index == 0 { 'M' } else { 'L' };
+            let _ = write!(path, "{command}{:.1} {:.1}", index as f64 / last * 1000.0, 100.0 - value / largest * 100.0);
+        }
+        path
+    }
+
+    /// The position in per cent and the text of each label. A text is shown where it begins.
+    fn time_labels(&self) -> Vec<(f64, &str)> {
+        let last = self.times.len().saturating_sub(1).max(1) as f64;
+        let begins = |index: &usize| *index == 0 || self.times[*index].0 != self.times[index - 1].0;
+        let mut labels: Vec<(f64, &str)> = Vec::new();
+        for index in (0..self.times.len()).filter(begins) {
+            let position = index as f64 / last * 100.0;
+            if labels.last().is_none_or(|(previous, _)| position - previous >= 100.0 / (TIME_LABELS + 1) as f64) {
+                labels.push((position, &self.times[index].0));
+            }
+        }
+        labels
+    }
+
+    /// What `page.js` shows under the pointer: a line for each time.
+    fn readouts(&self) -> String {
+        let line = |(index, (_, time)): (usize, &(String, String))| {
+            let values = self.series.iter().filter_map(|series| series.values.get(index));
+            values.fold(time.clone(), |line, value| line + "|" + &(self.unit)(*value))
+        };
+        self.times.iter().enumerate().map(line).collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// The largest round number of which two fit below `largest`.
+fn grid_step(largest: f64) -> f64 {
+    let magnitude = 10_f64.powf((largest / 2.0).log10().floor());
+    (largest / 2.0 / magnitude).floor() * magnitude
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_grid_lines_are_round_and_within_the_chart() {
+        for (largest, step) in [(2.0, 1.0), (100.0, 50.0), (440e9, 200e9), (19.0, 9.0)] {
+            assert_eq!(grid_step(largest), step);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Form fields with their values and errors.
+
+use askama::Template;
+
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::sentence;
+
+/// The values of a form, and why they were refused. Fields have the names of the API, so that its errors find them.
+#[derive(Default)]
+pub struct Form {
+    pub values: Fields,
+    pub error: Option<PageError>,
+}
+
+impl Form {
+    pub fn new(values: Fields) -> Self {
+        Self { values, error: None }
+    }
+
+    /// The form as it was sent, to be corrected or sent again. Errors that another attempt cannot mend are passed on.
+    pub fn refused(values: &Fields, error: PageError) -> Result<Self> {
+        match error.status.as_u16() {
+            401 | 403 | 404 => Err(error),
+            _ => Ok(Self { values: values.clone(), error: Some(error) }),
+        }
+    }
+
+    pub fn refuses_any(&self, names: &[&str]) -> bool {
+        self.error.as_ref().and_then(|error| error.field.as_deref()).is_some_and(|field| names.contains(&field))
+    }
+
+    /// The error, for the top of the form.
+    pub fn alert(&self) -> Alert<'_> {
+        Alert(self.error.as_ref())
+    }
+
+    pub fn text<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        self.field(Control::Input("text"), name, label)
+    }
+
+    pub fn number<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        self.field(Control::Input("number"), name, label)
+    }
+
+    /// Has a value only when the form that was just sent is shown again.
+    pub fn password<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        self.field(Control::Input("password"), name, label)
+    }
+
+    pub fn lines<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        self.field(Control::Lines, name, label)
+    }
+
+    /// Checked if its value is `true`.
+    pub fn checkbox<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        self.field(Control::Checkbox, name, label)
+    }
+
+    /// Each option is a value and its label.
+    pub fn select<'a>(
+        &'a self,
+        name: &'a str,
+        label: &'a str,
+        options: &[(impl ToString, impl ToString)],
+    ) -> Field<'a> {
+        self.field(Control::Select(texts(options)), name, label)
+    }
+
+    /// Radio buttons. The part of a label after " – " is grey.
+    pub fn choice<'a>(&'a self, name: &'a str, label: &'a str, options: &[(&str, &str)]) -> Field<'a> {
+        self.field(Control::Choice(texts(options)), name, label)
+    }
+
+    fn field<'a>(&'a self, control: Control, name: &'a str, label: &'a str) -> Field<'a> {
+        let error = self.error.as_ref().filter(|error| error.field.as_deref() == Some(name));
+        let error = error.map(|error| sentence(&error.message));
+        Field {
+            control,
+            name,
+            label,
+            value: self.values.text(name),
+            hint: "",
+            placeholder: "",
+            is_required: false,
+            error,
+        }
+    }
+}
+
+fn texts(options: &[(impl ToString, impl ToString)]) -> Vec<(String, String)> {
+    options.iter().map(|(value, label)| (value.to_string(), label.to_string())).collect()
+}
+
+enum Control {
+    Input(&'static str),
+    Lines,
+    Checkbox,
+    Select(Vec<(String, String)>),
+    Choice(Vec<(String, String)>),
+}
+
+#[derive(Template)]
+#[template(path = "components/field.html")]
+pub struct Field<'a> {
+    control: Control,
+    name: &'a str,
+    label: &'a str,
+    value: &'a str,
+    hint: &'a str,
+    placeholder: &'a str,
+    is_required: bool,
+    error: Option<String>,
+}
+
+impl<'a> Field<'a> {
+    #[must_use]
+    pub fn hint(self, hint: &'a str) -> Self {
+        Self { hint, ..self }
+    }
+
+    #[must_use]
+    pub fn placeholder(self, placeholder: &'a str) -> Self {
+        Self { placeholder, ..self }
+    }
+
+    #[must_use]
+    pub fn required(self) -> Self {
+        Self { is_required: true, ..self }
+    }
+}
+
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"{% if let Some(error) = self.0 %}<p class="state bad" role="alert">{{ super::Sign::Bad }}<span>
+        {%- if error.status.is_server_error() %}This failed.{% else %}This was refused.{% endif %} {{ error.reason() }}</span></p>{% endif %}"#
+)]
+pub struct Alert<'a>(Option<&'a PageError>);
+
+html_safe!(Field<'_>, Alert<'_>);

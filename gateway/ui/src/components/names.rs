@@ -1,0 +1,78 @@
+//! Names of images, and commands to copy.
+
+use askama::Template;
+
+use crate::fields::escape;
+use crate::format::{sentence, short_id};
+
+/// The name of an image: path grey, name bold, tag normal. A digest shows 12 digits.
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"{% if let Some(link) = link %}<a class="ref" href="{{ link }}">{% else %}<span class="ref">{% endif -%}
+        <i>{{ path }}</i><b>{{ name }}</b>{{ reference }}
+        {%- if link.is_some() %}</a>{% else %}</span>{% endif %}"#
+)]
+pub struct ImageName {
+    whole: String,
+    path: String,
+    name: String,
+    reference: String,
+    link: Option<String>,
+}
+
+impl ImageName {
+    /// Takes a repository, with or without `:tag` or `@digest`.
+    pub fn new(image: impl AsRef<str>) -> Self {
+        let whole = image.as_ref();
+        let (path, last) = whole.split_at(whole.rfind('/').map_or(0, |slash| slash + 1));
+        let (name, reference) = last.split_at(last.find([':', '@']).unwrap_or(last.len()));
+        let reference =
+            if reference.starts_with('@') { format!("@{}", short_id(reference)) } else { reference.to_owned() };
+        Self { whole: whole.to_owned(), path: path.to_owned(), name: name.to_owned(), reference, link: None }
+    }
+
+    /// The address of the image's page. Without a registry, that page chooses one.
+    pub fn address(image: &str, registry: Option<u64>) -> String {
+        // Clients can request any name, and a browser would resolve `..` in it.
+        let path = escape(image).replace("..", "%252E%252E");
+        let query = registry.map(|id| format!("?registry={id}")).unwrap_or_default();
+        format!("/ui/images/{path}{query}")
+    }
+
+    /// Links the name to the image's page.
+    #[must_use]
+    pub fn linked(self, registry: Option<u64>) -> Self {
+        Self { link: Some(Self::address(&self.whole, registry)), ..self }
+    }
+}
+
+/// A command or a file to copy. It wraps, and never scrolls sideways.
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"<div class="cmd"><pre>{{ self.0 }}</pre><button type="button" class="quiet" data-copy>Copy</button></div>"#
+)]
+pub struct Command(String);
+
+impl Command {
+    pub fn new(text: impl ToString) -> Self {
+        Self(text.to_string())
+    }
+}
+
+/// A sentence of the API. Its names in backticks become `<code>`.
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"{% for part in self.0.split('`') %}{% if loop.index % 2 == 0 %}<code>{{ part }}</code>{% else %}{{ part }}{% endif %}{% endfor %}"#
+)]
+pub struct Prose(String);
+
+impl Prose {
+    pub fn new(text: impl AsRef<str>) -> Self {
+        Self(sentence(text.as_ref()))
+    }
+}
+
+html_safe!(ImageName, Command, Prose);

@@ -1,0 +1,115 @@
+//! Why a page cannot be shown, and what the visitor reads then.
+
+use askama::Template;
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use serde_json::Value;
+
+/// An error of the management API, or of a page.
+#[derive(Debug, Clone, Template)]
+#[template(path = "error.html")]
+pub struct PageError {
+    pub status: StatusCode,
+    /// The field of the request that was refused.
+    pub field: Option<String>,
+    pub message: String,
+}
+
+pub type Result<T = Response> = std::result::Result<T, PageError>;
+
+impl PageError {
+    pub fn new(status: StatusCode, message: impl ToString) -> Self {
+        Self { status, field: None, message: message.to_string() }
+    }
+
+    pub fn not_found() -> Self {
+        Self::new(StatusCode::NOT_FOUND, "")
+    }
+
+    pub fn internal(error: impl std::fmt::Display) -> Self {
+        tracing::warn!(%error, "a page of the web interface failed");
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "The gateway’s log has the cause.")
+    }
+
+    /// A value of a form is refused.
+    pub fn field(name: &str, message: impl ToString) -> Self {
+        Self { field: Some(name.to_owned()), ..Self::new(StatusCode::BAD_REQUEST, message) }
+    }
+
+    /// Reads the body of an error of the API.
+    pub fn of_api(status: StatusCode, body: &[u8]) -> Self {
+        let body: Value = serde_json::from_slice(body).unwrap_or_default();
+        if let Some((field, reasons)) = body["message"].as_object().and_then(|fields| fields.iter().next()) {
+            let reason = reasons[0].as_str().unwrap_or_default();
+            return Self { field: Some(field.clone()), ..Self::new(status, reason) };
+        }
+        if let Some(text) = body["error"].as_str() {
+            return Self { field: text.split(' ').next().map(str::to_owned), ..Self::new(status, text) };
+        }
+        // The status and its reason come first: `503 Service Unavailable: the metadata nodes …`.
+        let text = body["message"].as_str().unwrap_or_default();
+        Self::new(status, text.split_once(": ").map_or("", |(_, cause)| cause))
+    }
+
+    pub fn title(&self) -> &'static str {
+        match self.status.as_u16() {
+            403 => "Not allowed",
+            404 | 405 => "Not found",
+            400..500 => "Refused",
+            _ => "Failed",
+        }
+    }
+
+    /// The message as a sentence that names its field.
+    pub fn reason(&self) -> String {
+        match self.field.as_deref().filter(|field| *field != "base" && !self.message.starts_with(field)) {
+            Some(field) => crate::format::sentence(&format!("{}: {}", field.replace('_', " "), self.message)),
+            None => self.sentence(),
+        }
+    }
+
+    /// The message with a capital letter and a full stop.
+    pub fn sentence(&self) -> String {
+        crate::format::sentence(&self.message)
+    }
+}
+
+impl From<askama::Error> for PageError {
+    fn from(error: askama::Error) -> Self {
+        Self::internal(error)
+    }
+}
+
+/// `serve` renders the error, because that needs the layout.
+impl IntoResponse for PageError {
+    fn into_response(self) -> Response {
+        (self.status, axum::Extension(self)).into_response()
+    }
+}
+
+/// Turns the answer "not found" into `None`.
+pub fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.status == StatusCode::NOT_FOUND => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_the_api_keep_their_field_and_cause() {
+        for (body, field, message) in [
+            (r#"{"message":{"url":["is not http or https"]}}"#, Some("url"), "is not http or https"),
+            (r#"{"error":"name is missing"}"#, Some("name"), "name is missing"),
+            (r#"{"message":"503 Service Unavailable: the store is unreachable"}"#, None, "the store is unreachable"),
+            (r#"{"message":"404 Not found"}"#, None, ""),
+            ("<html>", None, ""),
+        ] {
+            let error = PageError::of_api(StatusCode::BAD_REQUEST, body.as_bytes());
+            assert_eq!((error.field.as_deref(), error.message.as_str()), (field, message), "{body}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The frame of every page: menu, search and footer.
+
+use std::time::Duration;
+
+use askama::{DynTemplate, Template};
+use axum::response::{Html, IntoResponse as _};
+use http::header::SET_COOKIE;
+use roadstead_gateway::api::Caller;
+
+use crate::assets;
+use crate::browser::{Browser, NOTICE, THEME};
+use crate::components::Sign;
+use crate::error::Result;
+
+/// The labels of the menu, and the first path segments of their pages. The first segment is the link.
+pub const MENU: [(&str, &[&str]); 8] = [
+    ("Overview", &[""]),
+    ("Registries", &["registries", "upstreams"]),
+    ("Images", &["images"]),
+    ("Adoption", &["adoption"]),
+    ("Live", &["live"]),
+    ("Cluster", &["cluster"]),
+    ("Audit log", &["audit"]),
+    ("Settings", &["settings"]),
+];
+
+#[derive(Template)]
+#[template(path = "layout.html")]
+struct Layout<'a> {
+    browser: &'a Browser,
+    visitor: Option<&'a Caller>,
+    title: &'a str,
+    section: &'a str,
+    theme: &'a str,
+    notice: Option<&'a str>,
+    content: &'a str,
+}
+
+/// Without a caller, the page has no menu.
+pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: &dyn DynTemplate) -> Result {
+    let theme = browser.cookie(THEME).filter(|theme| theme == "light" || theme == "dark");
+    let notice =
+        browser.cookie(NOTICE).filter(|notice| !notice.is_empty() && caller.is_some() && !browser.is_partial());
+    let layout = Layout {
+        browser,
+        visitor: caller,
+        title,
+        section: browser.uri.path().split('/').nth(2).unwrap_or_default(),
+        theme: theme.as_deref().unwrap_or_default(),
+        notice: notice.as_deref(),
+        content: &content.dyn_render()?,
+    };
+    let mut response = Html(layout.render()?).into_response();
+    if notice.is_some() {
+        response.headers_mut().append(SET_COOKIE, browser.set_cookie(NOTICE, "", Duration::ZERO));
+    }
+    Ok(response)
+}

@@ -1,0 +1,71 @@
+//! The rows of the table of certificates.
+
+use roadstead_gateway::api::{Cluster, Expiry, Time};
+use roadstead_gateway::expiry::{WARN_DAYS, days_until};
+
+use crate::components::{Sign, State};
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::format::{counted, timestamp};
+use crate::visit::Visit;
+
+const ROWS_MAX: usize = 50;
+
+pub struct Certificate {
+    /// Completes "the certificate for …".
+    pub purpose: String,
+    pub ends: String,
+    pub days_left: i64,
+}
+
+impl Certificate {
+    /// `None` if it needs no attention yet.
+    pub fn state(&self) -> Option<State> {
+        match self.days_left {
+            ..0 => Some(State::new(Sign::Bad, "expired")),
+            days @ 0..WARN_DAYS => Some(State::new(Sign::Warn, days)),
+            _ => None,
+        }
+    }
+
+    /// The same as a sentence.
+    pub fn warning(&self) -> Option<String> {
+        let state = match self.days_left {
+            ..0 => "has expired".to_owned(),
+            0 => "ends within a day".to_owned(),
+            days @ 1..WARN_DAYS => format!("ends in {}", counted(days.unsigned_abs(), "day")),
+            _ => return None,
+        };
+        Some(format!("The certificate for {} {state}.", self.purpose))
+    }
+}
+
+/// The next to end first.
+pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certificate>> {
+    let row = |purpose: String, end: &Time| Certificate {
+        purpose,
+        ends: visit.clock.format(timestamp(end), "%-d %B %Y"),
+        days_left: days_until(timestamp(end), visit.clock.now),
+    };
+    let expiries: Vec<Expiry> = visit.api.list("/api/v1/expiries", Fields::default()).await?;
+    let certificates = expiries.iter().filter(|expiry| expiry.kind == "certificate");
+    let mut rows: Vec<Certificate> =
+        certificates.map(|expiry| row(purpose(&expiry.name, visit.host()), &expiry.expires_at)).collect();
+    let others =
+        cluster.into_iter().flat_map(|cluster| cluster.gateways.iter().filter(|other| other.name != cluster.gateway));
+    let ends = others.filter_map(|other| Some((&other.name, other.certificate_expires_at.as_ref()?)));
+    rows.extend(ends.map(|(name, end)| row(format!("gateway {name}"), end)));
+    rows.sort_by_key(|row| row.days_left);
+    rows.truncate(ROWS_MAX);
+    Ok(rows)
+}
+
+/// The API names a certificate by its setting.
+fn purpose(setting: &str, host: &str) -> String {
+    match setting {
+        "server" => host.to_owned(),
+        "cluster" => "this gateway in the cluster".to_owned(),
+        "cluster_ca" => "the authority of the cluster".to_owned(),
+        other => other.to_owned(),
+    }
+}

@@ -1,0 +1,159 @@
+//! The regions, gateways and nodes of the cluster, its certificates, and what takes its space.
+//!
+//! | file | what it decides or holds |
+//! |---|---|
+//! | `summary` | what answers, and which states are problems |
+//! | `certificates` | which certificates are listed, and when one needs attention |
+//! | `space` | the space by upstream |
+
+mod certificates;
+mod space;
+mod summary;
+
+use askama::Template;
+use axum::Router;
+use axum::response::{Html, IntoResponse as _};
+use axum::routing::get;
+use roadstead_gateway::api::{Cluster, ClusterGateway, Region};
+use roadstead_proto::domain::time::Timestamp;
+
+use self::certificates::Certificate;
+use self::space::Space;
+pub(super) use self::summary::{ClusterProblem, summary};
+use self::summary::{LAG_MAX, newest_version};
+use crate::components::{Sign, State, Unavailable};
+use crate::error::Result;
+use crate::format::{self, DAY, counted};
+use crate::visit::Visit;
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/cluster", get(|visit: Visit| show(visit, None)))
+        .route("/ui/cluster/space", get(show_space))
+}
+
+#[derive(Template)]
+#[template(path = "cluster/page.html")]
+struct Page {
+    headline: String,
+    details: String,
+    /// Those that the headline leaves out.
+    problems: Vec<ClusterProblem>,
+    /// `None` unless the visitor is an admin.
+    cluster: Option<Cluster>,
+    certificates: Result<Vec<Certificate>>,
+    /// `None` if the browser is to load it.
+    space: Option<Space>,
+}
+
+async fn show(visit: Visit, space: Option<Space>) -> Result {
+    let cluster: Option<Cluster> = if visit.is_admin() { Some(visit.api.get("/api/v1/cluster").await?) } else { None };
+    let certificates = certificates::read(&visit, cluster.as_ref()).await;
+    let next_to_end = certificates.as_ref().ok().and_then(|certificates| certificates.first());
+    let (headline, details) = headline(cluster.as_ref(), next_to_end, visit.clock.now);
+    let problems = cluster.iter().flat_map(|cluster| summary(cluster).problems).skip(1).collect();
+    visit.page("Cluster", &Page { headline, details, problems, cluster, certificates, space })
+}
+
+async fn show_space(visit: Visit) -> Result {
+    let space = Space::read(&visit).await;
+    if visit.is_partial() { Ok(Html(space.render()?).into_response()) } else { show(visit, Some(space)).await }
+}
+
+/// The headline, and the line below it.
+fn headline(cluster: Option<&Cluster>, next_to_end: Option<&Certificate>, now: Timestamp) -> (String, String) {
+    let certificate = next_to_end.and_then(Certificate::warning);
+    let Some(cluster) = cluster else {
+        return (
+            certificate.unwrap_or_else(|| "Only admins see the gateways and nodes.".to_owned()),
+            "You can see the certificates and the space of your group. The rest takes the role admin.".to_owned(),
+        );
+    };
+    let summary = summary(cluster);
+    match (summary.problems.into_iter().next(), certificate) {
+        (Some(problem), _) => (problem.fact, format!("{} {}.", problem.consequence, summary.sentence)),
+        (None, Some(certificate)) => (certificate, format!("{}. {}", summary.sentence, redundancy(cluster))),
+        (None, None) => (format!("{}.", summary.sentence), redundancy(cluster) + &retention(cluster, now)),
+    }
+}
+
+fn redundancy(cluster: &Cluster) -> String {
+    match cluster.regions.iter().find(|region| gateways_of(cluster, region).len() < 2) {
+        _ if cluster.nodes.is_empty() => {
+            "One process is both gateway and metadata node. Pulls fail while it is stopped.".to_owned()
+        }
+        Some(region) => format!("The region “{}” has no second gateway to take over.", region.name),
+        None => "If a gateway fails, another one of its region can take over.".to_owned(),
+    }
+}
+
+/// Empty before the first eviction.
+fn retention(cluster: &Cluster, now: Timestamp) -> String {
+    let evictions = cluster.regions.iter().filter_map(|region| region.evicted_until.as_ref());
+    match evictions.map(|until| now.since(format::timestamp(until)).as_secs() / DAY.as_secs()).min() {
+        None => String::new(),
+        Some(0) => " Unused images stay for less than a day.".to_owned(),
+        Some(days) => format!(" Unused images stay for {}.", counted(days, "day")),
+    }
+}
+
+fn gateways_of<'a>(cluster: &'a Cluster, region: &Region) -> Vec<&'a ClusterGateway> {
+    cluster.gateways.iter().filter(|gateway| gateway.region == region.name).collect()
+}
+
+/// A store against its limit. Shares are in per cent.
+struct Gauge {
+    used_share: String,
+    eviction_share: String,
+    used: String,
+    limit: String,
+}
+
+fn gauge(region: &Region) -> Option<Gauge> {
+    let (used, limit, eviction) = (region.used_bytes?, region.limit_bytes?, region.eviction_bytes?);
+    (limit > 0).then(|| Gauge {
+        used_share: format!("{:.1}", format::share(used, limit) * 100.0),
+        eviction_share: format!("{:.0}", format::share(eviction, limit) * 100.0),
+        used: format::bytes(used),
+        limit: format::bytes(limit),
+    })
+}
+
+fn version(cluster: &Cluster, gateway: &ClusterGateway) -> Option<State> {
+    (gateway.version != newest_version(&cluster.gateways)).then(|| State::new(Sign::Warn, &gateway.version))
+}
+
+fn lag(changes: &u64) -> State {
+    match *changes {
+        0 => State::new(Sign::Well, "up to date"),
+        changes => {
+            let sign = if changes > LAG_MAX { Sign::Warn } else { Sign::Well };
+            State::new(sign, format!("{} behind", counted(changes, "change")))
+        }
+    }
+}
+
+fn duration(milliseconds: &u64) -> String {
+    format::seconds((*milliseconds).max(1) as f64 / 1000.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_headline_has_the_worst_fact_that_the_visitor_may_know() {
+        let well = Cluster { has_leader: true, ..Cluster::default() };
+        let leaderless = Cluster::default();
+        for (cluster, days_left, expected) in [
+            (Some(&well), 30, "The server answers."),
+            (Some(&well), 12, "The certificate for a.example ends in 12 days."),
+            (Some(&leaderless), 12, "The metadata accepts no changes."),
+            (None, 30, "Only admins see the gateways and nodes."),
+            (None, -1, "The certificate for a.example has expired."),
+        ] {
+            let certificate = Certificate { purpose: "a.example".to_owned(), ends: String::new(), days_left };
+            assert_eq!(headline(cluster, Some(&certificate), Timestamp(0)).0, expected);
+        }
+    }
+}

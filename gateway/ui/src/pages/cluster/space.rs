@@ -1,0 +1,53 @@
+//! The space that the images of each upstream take. The API reads all stored objects for it, so the page loads this part later.
+
+use askama::Template;
+use roadstead_gateway::api::Storage;
+
+use crate::components::{Bar, Unavailable};
+use crate::error::Result;
+use crate::format;
+use crate::visit::Visit;
+
+const ROWS_MAX: usize = 10;
+
+#[derive(Template)]
+#[template(path = "cluster/space.html")]
+pub struct Space {
+    usage: Result<Usage>,
+}
+
+impl askama::filters::HtmlSafe for Space {}
+
+struct Usage {
+    rows: Vec<Row>,
+    /// The upstreams that have no row.
+    further: u64,
+    is_complete: bool,
+}
+
+struct Row {
+    upstream: u64,
+    name: String,
+    bytes: u64,
+    bar: Bar,
+}
+
+impl Space {
+    pub async fn read(visit: &Visit) -> Self {
+        Self { usage: usage(visit).await }
+    }
+}
+
+async fn usage(visit: &Visit) -> Result<Usage> {
+    let storage: Storage = visit.api.get("/api/v1/storage?group_by=upstream").await?;
+    let upstreams = visit.upstreams().await?;
+    let largest = storage.uses.first().map_or(0, |largest| largest.bytes);
+    let rows = storage.uses.iter().take(ROWS_MAX).filter_map(|used| {
+        let id = used.upstream_id?;
+        let upstream = upstreams.iter().find(|upstream| upstream.common.id == id);
+        let name = upstream.map_or_else(|| format!("upstream {id}"), |upstream| upstream.common.name.clone());
+        Some(Row { upstream: id, name, bytes: used.bytes, bar: Bar::compared(used.bytes, largest) })
+    });
+    let further = storage.uses.len().saturating_sub(ROWS_MAX) as u64;
+    Ok(Usage { rows: rows.collect(), further, is_complete: storage.is_complete })
+}

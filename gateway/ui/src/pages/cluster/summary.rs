@@ -1,0 +1,162 @@
+//! The state of the cluster in words, for its page and for the overview. Pure.
+
+use roadstead_gateway::api::{Cluster, ClusterGateway};
+
+use crate::components::Sign;
+use crate::format::{self, count, counted};
+
+/// A node that is further behind does not just lag by the changes that are on their way.
+pub const LAG_MAX: u64 = 1000;
+
+pub struct ClusterSummary {
+    /// Such as "5 gateways and 4 nodes answer", without a full stop.
+    pub sentence: String,
+    /// The worst first.
+    pub problems: Vec<ClusterProblem>,
+}
+
+pub struct ClusterProblem {
+    pub sign: Sign,
+    /// One sentence that can be a headline.
+    pub fact: String,
+    /// What follows from it, and what to do.
+    pub consequence: String,
+}
+
+impl ClusterProblem {
+    fn warning(fact: impl ToString, consequence: impl ToString) -> Self {
+        Self { sign: Sign::Warn, fact: fact.to_string(), consequence: consequence.to_string() }
+    }
+}
+
+pub fn summary(cluster: &Cluster) -> ClusterSummary {
+    // The gateway that answers is missing until its first report.
+    let gateways = counted(cluster.gateways.len().max(1) as u64, "gateway");
+    let nodes = cluster.nodes.iter().filter(|node| node.error.is_none()).count() as u64;
+    let sentence = match cluster.nodes.len() {
+        0 if cluster.gateways.len() <= 1 => "The server answers".to_owned(),
+        0 => format!("{gateways} answer"),
+        _ if !cluster.has_leader => "This gateway answers".to_owned(),
+        _ => format!("{gateways} and {} answer", counted(nodes, "node")),
+    };
+    let problems = [of_nodes(cluster), of_stores(cluster), of_gateways(cluster)];
+    ClusterSummary { sentence, problems: problems.into_iter().flatten().collect() }
+}
+
+fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
+    let mut problems = Vec::new();
+    if !cluster.has_leader {
+        problems.push(ClusterProblem::warning(
+            "The metadata accepts no changes.",
+            "Pulls work for now. Changes are refused until a majority of the voting nodes answers and can write.",
+        ));
+    }
+    let silent: Vec<&str> =
+        cluster.nodes.iter().filter(|node| node.error.is_some()).map(|node| &*node.address).collect();
+    let advice = "“roadstead cluster status” shows how many more may fail.";
+    match silent[..] {
+        [] => {}
+        [node] => problems.push(ClusterProblem::warning(format!("The node {node} does not answer."), advice)),
+        _ => problems.push(ClusterProblem::warning(
+            format!("{} of {} nodes do not answer.", silent.len(), cluster.nodes.len()),
+            format!("They are {}. {advice}", format::list(&silent)),
+        )),
+    }
+    for node in &cluster.nodes {
+        if let Some(lag) = node.lag.filter(|lag| *lag > LAG_MAX) {
+            problems.push(ClusterProblem::warning(
+                format!("The node {} is {} changes behind.", node.address, count(lag)),
+                "If it does not catch up, check its disk and its connection to the leader.",
+            ));
+        }
+    }
+    problems
+}
+
+fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
+    let problems = cluster.regions.iter().filter_map(|region| {
+        let (state, advice) = match (region.is_failing, region.is_full) {
+            (true, _) => ("refuses writes", "The log of the gateway has the cause."),
+            (_, true) => ("is full", "If that lasts, raise its limit or free space on its disk."),
+            _ => return None,
+        };
+        Some(ClusterProblem::warning(
+            format!("The store of the region “{}” {state}.", region.name),
+            format!("Pulls work, but new layers are not cached. {advice}"),
+        ))
+    });
+    problems.collect()
+}
+
+fn of_gateways(cluster: &Cluster) -> Vec<ClusterProblem> {
+    let clocks = cluster.wrong_clocks.iter().map(|clock| {
+        ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of that machine.")
+    });
+    let newest = newest_version(&cluster.gateways);
+    let older = match cluster.gateways.iter().filter(|gateway| gateway.version != newest).count() {
+        0 => None,
+        1 => Some("One gateway runs an older version.".to_owned()),
+        older => Some(format!("{older} gateways run an older version.")),
+    };
+    let older = older.map(|fact| ClusterProblem::warning(fact, format!("Finish the upgrade to {newest}.")));
+    clocks.chain(older).collect()
+}
+
+pub fn newest_version(gateways: &[ClusterGateway]) -> &str {
+    let order = |version: &&str| {
+        let numbers: Vec<u64> = version.split(['.', '-']).take(3).map(|part| part.parse().unwrap_or(0)).collect();
+        // A release is newer than its release candidates.
+        (numbers, !version.contains('-'))
+    };
+    gateways.iter().map(|gateway| gateway.version.as_str()).max_by_key(order).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_gateway::api::{ClusterNode, Region};
+
+    use super::*;
+
+    fn cluster(versions: &[&str], answers: &[bool]) -> Cluster {
+        let gateway = |version: &&str| ClusterGateway { version: (*version).to_owned(), ..ClusterGateway::default() };
+        let node = |answers: &bool| ClusterNode {
+            address: "a:7000".to_owned(),
+            error: (!answers).then(String::new),
+            ..ClusterNode::default()
+        };
+        Cluster {
+            has_leader: true,
+            gateways: versions.iter().map(gateway).collect(),
+            nodes: answers.iter().map(node).collect(),
+            ..Cluster::default()
+        }
+    }
+
+    #[test]
+    fn the_summary_counts_what_answers_and_names_the_worst_problem_first() {
+        let full = Region { name: "eu".to_owned(), is_full: true, ..Region::default() };
+        for (cluster, sentence, facts) in [
+            (cluster(&["0.2.0"], &[]), "The server answers", &[][..]),
+            (cluster(&["0.2.0"; 5], &[true; 4]), "5 gateways and 4 nodes answer", &[]),
+            (
+                cluster(&["0.10.0", "0.9.1", "0.10.0"], &[true, true, false]),
+                "3 gateways and 2 nodes answer",
+                &["The node a:7000 does not answer.", "One gateway runs an older version."],
+            ),
+            (
+                Cluster { has_leader: false, ..cluster(&["0.2.0"; 2], &[true, false, false]) },
+                "This gateway answers",
+                &["The metadata accepts no changes.", "2 of 3 nodes do not answer."],
+            ),
+            (
+                Cluster { regions: vec![full], ..cluster(&[], &[]) },
+                "The server answers",
+                &["The store of the region “eu” is full."],
+            ),
+        ] {
+            let summary = summary(&cluster);
+            assert_eq!(summary.sentence, sentence);
+            assert_eq!(summary.problems.iter().map(|problem| problem.fact.as_str()).collect::<Vec<_>>(), facts);
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Purges and downloads images.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use askama::Template;
+use axum::extract::Path;
+use http::{Method, StatusCode};
+use roadstead_gateway::api::{Image, ImageDetails, ImagePurgeFields, PurgedImage, WarmUpFields, WarmedImage};
+use tokio::sync::Semaphore;
+
+use super::{in_registry, split_reference, with_reference};
+use crate::api::Api;
+use crate::browser::local_target;
+use crate::components::{Excerpt, ImageName, Question, Sign};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{bytes, counted, list, short_id};
+use crate::progress::Lines;
+use crate::visit::Visit;
+
+/// Names in a confirmation.
+const NAMES_MAX: usize = 5;
+/// The most pulled tags of an image that "Download again" downloads.
+const TAGS_MAX: usize = 10;
+/// How long a form waits for its download. Proxies end requests that take much longer.
+const DOWNLOAD_WAIT: Duration = Duration::from_secs(15);
+/// Limits the downloads that go on after their form was answered.
+const DOWNLOADS_OF_A_GROUP_MAX: usize = 4;
+static DOWNLOADS_BY_GROUP: Mutex<BTreeMap<u64, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
+
+/// An image of a form, which has it as `<upstream>/<repository>[:<tag>]`.
+struct Chosen<'a> {
+    stored: Image,
+    reference: Option<&'a str>,
+}
+
+impl Chosen<'_> {
+    fn name(&self) -> String {
+        match self.reference {
+            Some(digest) if digest.contains(':') => format!("{}@{}", self.stored.image, short_id(digest)),
+            Some(tag) => with_reference(&self.stored.image, tag),
+            None => self.stored.image.clone(),
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "images/failed.html")]
+struct FailedPage<'a> {
+    failed: Vec<&'a (String, WarmedImage)>,
+    all: usize,
+    next: &'a str,
+}
+
+pub async fn change_chosen(visit: Visit) -> Result {
+    if !visit.is_maintainer() {
+        return Err(PageError::new(StatusCode::FORBIDDEN, ""));
+    }
+    let address = |name: &str| visit.form.has(name).then(|| local_target(visit.form.text(name)));
+    let next = address("next").unwrap_or("/ui/images");
+    let chosen = chosen(&visit).await?;
+    match visit.form.text("change") {
+        _ if chosen.is_empty() => visit.done(next, "Nothing was changed: no cached image was chosen."),
+        "download" => download_again(&visit, &chosen, next).await,
+        "purge" => match visit.ask(question(&chosen, address("back").unwrap_or(next)))? {
+            Some(page) => Ok(page),
+            None => purge(&visit, &chosen, next).await,
+        },
+        _ => Err(PageError::field("change", "the form names no change")),
+    }
+}
+
+/// The images of the form that are still cached.
+async fn chosen(visit: &Visit) -> Result<Vec<Chosen<'_>>> {
+    let values: Vec<&str> = visit.form.all("image").take(Excerpt::ROWS).collect();
+    let mut chosen = Vec::new();
+    for value in values {
+        let Some((upstream, name)) = value.split_once('/') else { continue };
+        let (repository, reference) = split_reference(name);
+        let found = super::find(visit, Fields::default().with("image", repository).with("per_page", 100)).await?;
+        let is_chosen = |image: &Image| image.image == repository && upstream.parse() == Ok(image.upstream_id);
+        chosen.extend(found.images.into_iter().find(is_chosen).map(|stored| Chosen { stored, reference }));
+    }
+    Ok(chosen)
+}
+
+/// The name of one image, or the number of several.
+fn subject(chosen: &[Chosen<'_>]) -> String {
+    match chosen {
+        [one] => one.name(),
+        _ => counted(chosen.len() as u64, "image"),
+    }
+}
+
+fn question(chosen: &[Chosen<'_>], back: &str) -> Question {
+    let mut names: Vec<String> = chosen.iter().take(NAMES_MAX).map(Chosen::name).collect();
+    names.extend((chosen.len() > NAMES_MAX).then(|| format!("{} more", chosen.len() - NAMES_MAX)));
+    let own: u64 = chosen.iter().map(|one| one.stored.bytes.saturating_sub(one.stored.shared_bytes)).sum();
+    let goes = if chosen.iter().any(|one| one.reference.is_some()) {
+        "Layers that other tags or images use stay.".to_owned()
+    } else if chosen.iter().any(|one| one.stored.shared_bytes > 0) {
+        format!("All tags of {} go. This frees {}. Layers that other images use stay.", list(&names), bytes(own))
+    } else {
+        format!("All tags of {} go. This frees {}.", list(&names), bytes(own))
+    };
+    let (them, keep) = if chosen.len() == 1 { ("it", "Keep it") } else { ("them", "Keep them") };
+    Question {
+        title: format!("Purge {}?", subject(chosen)),
+        consequence: format!("{goes} The next pull downloads {them} again, from the first upstream that has {them}."),
+        keep,
+        back: back.to_owned(),
+        typed: None,
+    }
+}
+
+async fn purge(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
+    let mut is_complete = true;
+    for Chosen { stored, reference } in chosen {
+        let fields = ImagePurgeFields { image: stored.image.clone(), reference: reference.map(str::to_owned) };
+        let path = format!("/api/v1/upstreams/{}/purge_image", stored.upstream_id);
+        is_complete &= visit.api.send::<PurgedImage>(Method::POST, &path, &fields).await?.is_complete;
+    }
+    let subject = subject(chosen);
+    if is_complete {
+        visit.done(next, format!("Purged {subject}."))
+    } else {
+        visit.done(next, format!("Purged a part of {subject}: there are too many tags for one step. Purge again."))
+    }
+}
+
+async fn download_again(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
+    let mut by_registry = BTreeMap::<u64, Vec<String>>::new();
+    for Chosen { stored, .. } in chosen {
+        let Some(id) = stored.registry_id else { continue };
+        let path = Fields::default().with("image", &stored.image).link(&format!("/api/v1/registries/{id}/image"));
+        let details: ImageDetails = visit.api.get(&path).await?;
+        let tags = details.tags.iter().take(TAGS_MAX).map(|tag| &tag.tag);
+        let references = tags.chain(details.newest_digest.iter().filter(|_| details.tags.is_empty()));
+        let names = references.map(|reference| with_reference(&stored.image, reference));
+        by_registry.entry(id).or_default().extend(names);
+    }
+    download(visit, by_registry, next).await
+}
+
+pub async fn download_one(visit: Visit, Path(name): Path<String>) -> Result {
+    let registry = visit.query.parsed("registry").ok_or_else(PageError::not_found)?;
+    let next = ImageName::address(&name, Some(registry));
+    download(&visit, BTreeMap::from([(registry, vec![name])]), &next).await
+}
+
+async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: &str) -> Result {
+    let busy = |_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, "too many downloads of your group are running");
+    let permit = downloads_of(visit.caller.group_id).try_acquire_owned().map_err(busy)?;
+    let api = visit.api.clone();
+    let running = tokio::spawn(async move {
+        let _permit = permit;
+        let mut results = Vec::new();
+        for (registry, names) in by_registry {
+            results.extend(warm_up(&api, registry, names).await?);
+        }
+        Ok::<_, PageError>(results)
+    });
+    let Ok(ended) = tokio::time::timeout(DOWNLOAD_WAIT, running).await else {
+        return visit.done(next, "The download goes on in the background. Load this page again to see its result.");
+    };
+    let results = ended.map_err(PageError::internal)??;
+    let failed: Vec<_> = results.iter().filter(|(_, line)| !line.is_complete).collect();
+    match &results[..] {
+        _ if !failed.is_empty() => visit.page("Download failed", &FailedPage { failed, all: results.len(), next }),
+        [] => visit.done(next, "Nothing was downloaded: no registry uses the upstream of these images."),
+        [(name, line)] => visit.done(next, format!("{name} is checked and stored, {}.", bytes(line.bytes))),
+        _ => visit.done(next, format!("{} tags are checked and stored.", results.len())),
+    }
+}
+
+fn downloads_of(group: u64) -> Arc<Semaphore> {
+    let mut groups = DOWNLOADS_BY_GROUP.lock().unwrap_or_else(PoisonError::into_inner);
+    groups.retain(|_, downloads| downloads.strong_count() > 0);
+    let downloads = groups
+        .get(&group)
+        .and_then(Weak::upgrade)
+        .unwrap_or_else(|| Arc::new(Semaphore::new(DOWNLOADS_OF_A_GROUP_MAX)));
+    groups.insert(group, Arc::downgrade(&downloads));
+    downloads
+}
+
+/// Returns each name with the last line about it.
+async fn warm_up(api: &Api, registry: u64, names: Vec<String>) -> Result<Vec<(String, WarmedImage)>> {
+    let images: Vec<String> = names.iter().map(|name| in_registry(registry, name)).collect();
+    let fields = WarmUpFields { images, platforms: None };
+    let response = api.start(Method::POST, &format!("/api/v1/registries/{registry}/warm_up"), &fields).await?;
+    let mut lines = Lines::new(response);
+    let mut last = BTreeMap::new();
+    while let Some(line) = lines.next::<WarmedImage>().await {
+        last.insert(line.image.clone(), line);
+    }
+    let result = |name: String| {
+        let unreported = || WarmedImage::failed(name.clone(), "the download was interrupted".to_owned());
+        let line = last.get(&in_registry(registry, &name)).cloned().unwrap_or_else(unreported);
+        (name, line)
+    };
+    Ok(names.into_iter().map(result).collect())
+}

@@ -1,0 +1,190 @@
+//! One image: whether it can be pulled, and what a pull would get.
+
+use askama::Template;
+use axum::extract::Path;
+use roadstead_gateway::api::{Explanation, FullRegistry, ImageDetails, ImageTag, TeamPulls, Time};
+use roadstead_proto::domain::image::{Reference, RepositoryName};
+
+use super::forecast::{self, Reason};
+use super::{in_registry, split_reference, with_reference};
+use crate::components::{Bar, Command, Excerpt, ImageName, Sign, State, Unavailable};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{count, counted, short_id, timestamp};
+use crate::visit::Visit;
+
+/// Teams with a row of their own.
+const TEAMS_MAX: usize = 8;
+/// Registries that the page links to.
+const REGISTRIES_MAX: usize = 7;
+/// The value of each tab, its label, and the text before the name of the image.
+const CLIENTS: [(&str, &str, &str); 4] = [
+    ("docker", "docker", "docker pull"),
+    ("podman", "podman", "podman pull"),
+    ("kubernetes", "Kubernetes", "image:"),
+    ("dockerfile", "Dockerfile", "FROM"),
+];
+
+#[derive(Template)]
+#[template(path = "images/image.html")]
+struct ImagePage<'a> {
+    visit: &'a Visit,
+    /// With its tag or digest.
+    name: &'a str,
+    registry: &'a FullRegistry,
+    /// The registries of the same group.
+    registries: Vec<&'a FullRegistry>,
+    explained: &'a Explanation,
+    headline: (String, String),
+    reasons: Vec<Reason>,
+    details: &'a ImageDetails,
+    /// Why `details` is empty.
+    failure: Option<PageError>,
+}
+
+pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
+    let (repository, reference) = split_reference(&name);
+    if repository.parse::<RepositoryName>().is_err() || reference.is_some_and(|text| text.parse::<Reference>().is_err())
+    {
+        return Err(PageError::not_found());
+    }
+    let registries = visit.registries().await?;
+    let registry = choose_registry(&visit, &registries, repository).await?;
+    let id = registry.common.id;
+    let path = Fields::default().with("image", repository).link(&format!("/api/v1/registries/{id}/image"));
+    let (details, failure) = match visit.api.get::<ImageDetails>(&path).await {
+        Ok(details) => (details, None),
+        Err(error) => (ImageDetails::default(), Some(error)),
+    };
+    let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
+    let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
+    let name = with_reference(repository, reference);
+    let query = Fields::default().with("registry_id", id).with("image", in_registry(id, &name));
+    let explained: Explanation = visit.api.get(&query.link("/api/v1/explain")).await?;
+    let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
+    let page = ImagePage {
+        visit: &visit,
+        name: &name,
+        registry,
+        registries: of_group.collect(),
+        explained: &explained,
+        headline: forecast::headline(&explained, &visit.clock),
+        reasons: forecast::reasons(&explained, &visit.clock),
+        details: &details,
+        failure,
+    };
+    visit.page(&name, &page)
+}
+
+/// The registry in the address, else one that has cached the image, else the first one.
+async fn choose_registry<'a>(
+    visit: &Visit,
+    registries: &'a [FullRegistry],
+    repository: &str,
+) -> Result<&'a FullRegistry> {
+    let mut wanted = visit.query.parsed::<u64>("registry");
+    if wanted.is_none() && registries.len() > 1 {
+        let cached = super::find(visit, Fields::default().with("image", repository)).await;
+        wanted = cached.ok().and_then(|cached| cached.images.iter().find_map(|image| image.registry_id));
+    }
+    let mut registries = registries.iter();
+    registries.find(|registry| wanted.is_none_or(|id| registry.common.id == id)).ok_or_else(PageError::not_found)
+}
+
+impl ImagePage<'_> {
+    fn address(&self, name: &str) -> String {
+        ImageName::address(name, Some(self.registry.common.id))
+    }
+
+    fn address_in(&self, registry: &FullRegistry) -> String {
+        ImageName::address(self.name, Some(registry.common.id))
+    }
+
+    fn address_of(&self, tag: &ImageTag) -> String {
+        self.address(&with_reference(&self.explained.repository, &tag.tag))
+    }
+
+    fn audit_address(&self, team: &str) -> String {
+        let query = Fields::default().with("kind", "pull").with("image", &self.explained.repository);
+        query.with("principal", team).with("days", 30).link("/ui/audit")
+    }
+
+    fn command(&self, start: &str) -> Command {
+        Command::new(format!("{start} {}/{}/{}", self.visit.host(), self.registry.pull_prefix, self.name))
+    }
+
+    fn may_change(&self) -> bool {
+        self.visit.may_change(self.registry.common.group_id)
+    }
+
+    fn offers_download(&self) -> bool {
+        let explained = self.explained;
+        let is_stored = explained.answered_by.is_some() && forecast::complete_images(explained).next().is_some();
+        self.may_change() && explained.refused.is_none() && !is_stored
+    }
+
+    fn is_shown(&self, tag: &ImageTag) -> bool {
+        tag.tag == self.explained.reference && self.explained.answered_by.is_none_or(|id| id == tag.upstream_id)
+    }
+
+    fn counterpart(&self) -> Option<ImageName> {
+        let tag = self.details.tags.iter().find(|tag| self.is_shown(tag))?;
+        Some(ImageName::new(tag.counterpart.as_ref()?).linked(Some(self.registry.common.id)))
+    }
+
+    fn tags(&self) -> Vec<&ImageTag> {
+        self.pager().of(&self.details.tags).iter().collect()
+    }
+
+    fn pager(&self) -> Excerpt {
+        Excerpt::page(self.visit.uri.path(), &self.visit.query, "tags", self.details.tags.len())
+    }
+
+    /// A stale tag has no colour: it is the normal state of one that is rarely pulled.
+    fn freshness(&self, tag: &ImageTag) -> String {
+        let time = |until: &Time| forecast::near_time(&self.visit.clock, until);
+        match &tag.fresh_until {
+            None => "no limit".to_owned(),
+            Some(until) if timestamp(until) > self.visit.clock.now => time(until),
+            Some(until) => format!("stale since {}", time(until)),
+        }
+    }
+
+    /// The address of its explanation, and the last failed pull in words.
+    fn last_failure(&self) -> Option<(String, State)> {
+        let story = self.explained.last_failure.as_ref()?;
+        let text = format!("A pull failed at {}.", forecast::near_time(&self.visit.clock, &story.at));
+        Some((Fields::default().with("q", &story.request_id).link("/ui/why"), State::new(Sign::Warn, text)))
+    }
+
+    fn pulls(&self) -> u64 {
+        self.details.teams.iter().map(|team| team.pulls).sum()
+    }
+
+    fn teams(&self) -> &[TeamPulls] {
+        &self.details.teams[..self.details.teams.len().min(TEAMS_MAX)]
+    }
+
+    /// The number of teams without a row, and their pulls.
+    fn other_teams(&self) -> Option<(String, String)> {
+        let others = self.details.teams.get(TEAMS_MAX..).filter(|others| !others.is_empty())?;
+        Some((counted(others.len() as u64, "other"), count(others.iter().map(|team| team.pulls).sum::<u64>())))
+    }
+
+    fn bar(&self, team: &TeamPulls) -> Bar {
+        Bar::compared(team.pulls, self.details.teams.first().map_or(0, |first| first.pulls))
+    }
+
+    /// The values of the form that purges the shown tag or digest.
+    fn cached_copies(&self) -> Vec<String> {
+        let cached = self.explained.upstreams.iter().filter(|one| one.cached || one.reserved || one.evicted);
+        let own = cached.filter(|one| self.details.stored.iter().any(|stored| stored.upstream_id == one.id));
+        own.map(|upstream| format!("{}/{}", upstream.id, self.name)).collect()
+    }
+
+    /// The tag, or the beginning of the digest.
+    fn reference(&self) -> String {
+        let reference = &self.explained.reference;
+        if reference.contains(':') { short_id(reference) } else { reference.clone() }
+    }
+}

@@ -1,0 +1,145 @@
+//! All cached images, 50 a page.
+
+use askama::Template;
+use axum::response::{IntoResponse as _, Redirect};
+use roadstead_gateway::api::{Image, ImageCounts, ImageKind, ImageOrder, Images};
+
+use crate::components::{Bar, Excerpt, ImageName};
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::format::{bytes, count, counted};
+use crate::pages::search::SearchText;
+use crate::visit::Visit;
+
+const PATH: &str = "/ui/images";
+
+#[derive(Template)]
+#[template(path = "images/list.html")]
+struct ListPage<'a> {
+    visit: &'a Visit,
+    text: &'a str,
+    found: &'a Images,
+    headline: (String, String),
+    /// The label and the address of each filter, and whether it is the current one.
+    filters: Vec<(String, String, bool)>,
+    order: ImageOrder,
+    pager: Excerpt,
+    /// The search for the same text beyond cached images.
+    search_link: Option<String>,
+}
+
+pub async fn show(visit: Visit) -> Result {
+    let text = visit.query.text("q");
+    let search = SearchText::parse(text);
+    if !text.is_empty() && !matches!(search, SearchText::Word(_)) {
+        return Ok(Redirect::to(&Fields::default().with("q", text).link("/ui/search")).into_response());
+    }
+    let only = ImageKind::ALL.iter().copied().find(|kind| kind.name() == visit.query.text("only"));
+    let order = ImageOrder::ALL.iter().copied().find(|order| order.name() == visit.query.text("order"));
+    let order = order.unwrap_or(ImageOrder::Pulls);
+    let query = Fields::default().with("search", text).with("only", only.map_or("", ImageKind::name));
+    let query = query
+        .with("order_by", order)
+        .with("page", visit.query.parsed("page").unwrap_or(1_u32).max(1))
+        .with("per_page", Excerpt::ROWS);
+    let found = super::find(&visit, query).await?;
+    let page = ListPage {
+        visit: &visit,
+        text,
+        found: &found,
+        headline: headline(&found, text),
+        filters: filters(&visit.query, &found.matching, only),
+        order,
+        pager: Excerpt::page("/ui/images", &visit.query, "page", number_of(&found.matching, only) as usize),
+        search_link: (!text.is_empty()).then(|| Fields::default().with("q", text).link("/ui/search")),
+    };
+    visit.page("Images", &page)
+}
+
+/// The headline and the line below it.
+fn headline(found: &Images, text: &str) -> (String, String) {
+    let ImageCounts { all, unused, unused_bytes, .. } = found.matching;
+    let take = if found.total_images == 1 { "takes" } else { "take" };
+    let at_least = if found.is_complete { "" } else { "at least " };
+    let total = format!("{} {take} {at_least}{}.", counted(found.total_images, "image"), bytes(found.total_bytes));
+    let frees = bytes(unused_bytes);
+    match (found.total_images, all, unused) {
+        (0, ..) if text.is_empty() => ("No image is cached yet.".to_owned(), String::new()),
+        (0, ..) => (format!("No image matches “{text}”."), "Nothing is cached yet.".to_owned()),
+        (_, 0, _) => (format!("No image matches “{text}”."), total),
+        (_, 1, _) if !text.is_empty() => (format!("1 image matches “{text}”."), format!("In all, {total}")),
+        _ if !text.is_empty() => (format!("{} images match “{text}”.", count(all)), format!("In all, {total}")),
+        (_, _, 0) => (total, "Each was used in the last 30 days.".to_owned()),
+        (_, _, 1) => (total, format!("1 was not used for 30 days. Purging it frees {frees}.")),
+        _ => (total, format!("{} were not used for 30 days. Purging them frees {frees}.", count(unused))),
+    }
+}
+
+fn number_of(counts: &ImageCounts, kind: Option<ImageKind>) -> u64 {
+    match kind {
+        None => counts.all,
+        Some(ImageKind::Hardened) => counts.hardened,
+        Some(ImageKind::Replaceable) => counts.replaceable,
+        Some(ImageKind::Unused) => counts.unused,
+    }
+}
+
+fn filters(query: &Fields, counts: &ImageCounts, current: Option<ImageKind>) -> Vec<(String, String, bool)> {
+    let all = [
+        ("All", None),
+        ("Hardened", Some(ImageKind::Hardened)),
+        ("Hardened one exists", Some(ImageKind::Replaceable)),
+        ("Unused for 30 days", Some(ImageKind::Unused)),
+    ];
+    let filter = |(label, kind): (&str, Option<ImageKind>)| {
+        let link = query.clone().with("only", kind.map_or("", ImageKind::name)).with("page", "").link(PATH);
+        match number_of(counts, kind) {
+            0 => (kind == current).then(|| (label.to_owned(), link, true)),
+            number => Some((format!("{label} {}", count(number)), link, kind == current)),
+        }
+    };
+    all.into_iter().filter_map(filter).collect()
+}
+
+impl ListPage<'_> {
+    fn sorted_by(&self, order: &str) -> String {
+        self.visit.query.clone().with("order", order).with("page", "").link(PATH)
+    }
+
+    fn has_hardened(&self) -> bool {
+        self.found.matching.hardened + self.found.matching.replaceable > 0
+    }
+
+    /// An image of an upstream that no registry uses has no page.
+    fn name(&self, image: &Image) -> ImageName {
+        let name = ImageName::new(&image.image);
+        if image.registry_id.is_some() { name.linked(image.registry_id) } else { name }
+    }
+
+    fn bar(&self, image: &Image) -> Bar {
+        let value = |image: &Image| if self.order == ImageOrder::Bytes { image.bytes } else { image.pulls };
+        Bar::compared(value(image), self.found.images.iter().map(value).max().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_headline_counts_all_images_or_those_that_match() {
+        for (total_images, all, unused, text, expected) in [
+            (0, 0, 0, "", "No image is cached yet. "),
+            (1, 1, 0, "", "1 image takes 412 GB. Each was used in the last 30 days."),
+            (1284, 1284, 61, "", "1,284 images take 412 GB. 61 were not used for 30 days. Purging them frees 38.0 GB."),
+            (9, 2, 0, "py", "2 images match “py”. In all, 9 images take 412 GB."),
+            (9, 0, 0, "pyhton", "No image matches “pyhton”. 9 images take 412 GB."),
+        ] {
+            let matching = ImageCounts { all, unused, unused_bytes: 38_000_000_000, ..ImageCounts::default() };
+            let total_bytes = 412_000_000_000;
+            let found = Images { total_images, total_bytes, matching, is_complete: true, ..Images::default() };
+            let (first, second) = headline(&found, text);
+            assert_eq!(format!("{first} {second}").replace('\u{a0}', " "), expected);
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! What the gateway does this minute.
+//!
+//! | file | what it decides or holds |
+//! |---|---|
+//! | `view` | the headline, the chart and the rows |
+//! | `updates` | the event stream: which pages share an update, how many may be open, when a stream ends |
+
+mod updates;
+mod view;
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::Router;
+use axum::routing::get;
+use roadstead_gateway::Backend;
+
+use self::updates::Updates;
+use self::view::View;
+use crate::error::Result;
+use crate::visit::Visit;
+
+pub fn routes(backend: &Backend) -> Router {
+    let updates = Arc::new(Updates::new(backend));
+    let events = move |visit: Visit| std::future::ready(updates.stream(visit));
+    Router::new().route("/ui/live", get(show)).route("/ui/live/events", get(events))
+}
+
+#[derive(Template)]
+#[template(path = "live/page.html")]
+struct Page {
+    view: View,
+}
+
+async fn show(visit: Visit) -> Result {
+    visit.page("Live", &Page { view: View::read(&visit.api, visit.clock).await? })
+}

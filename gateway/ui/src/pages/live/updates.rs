@@ -1,0 +1,194 @@
+//! The event stream that updates the live page.
+//!
+//! All streams wake at the same instant, once a second. The first stream of an [`Audience`] reads the API with its own session and
+//! renders the update. The others send the same bytes.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use askama::Template as _;
+use axum::body::Body;
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use http::header::CONTENT_TYPE;
+use roadstead_gateway::Backend;
+use roadstead_gateway::api::{Caller, Role};
+use tokio::time::{Instant, sleep_until};
+
+use super::view::View;
+use crate::format::LocalClock;
+use crate::visit::Visit;
+
+const STREAMS_MAX: usize = 1000;
+/// For one role in one group. Leaves room for the others.
+const STREAMS_OF_A_ROLE_MAX: usize = 150;
+/// Each time zone costs a rendering, and visitors choose their zone.
+const ZONES_OF_A_ROLE_MAX: usize = 6;
+/// The browser then connects again, and its session cookie is checked again.
+const STREAM_LIFETIME: Duration = Duration::from_secs(5 * 60);
+/// A revoked token gets updates for at most this many seconds.
+const TOKEN_CHECK_SECONDS: u64 = 5;
+/// Proxies close connections that are silent for 30 or 60 seconds.
+const KEEP_ALIVE_SECONDS: u64 = 20;
+
+const KEEP_ALIVE: &[u8] = b":\n\n";
+const TOO_MANY: &str = "event: full\nretry: 30000\ndata:\n\n";
+
+/// Visitors who see the same page.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Audience {
+    role: &'static str,
+    /// `None` for admins.
+    group: Option<u64>,
+    seconds_east: i32,
+}
+
+impl Audience {
+    fn of(caller: &Caller, clock: &LocalClock) -> Self {
+        let group = (caller.role != Role::Admin).then_some(caller.group_id);
+        Self { role: caller.role.name(), group, seconds_east: clock.seconds_east() }
+    }
+}
+
+/// The latest update of an audience.
+#[derive(Default)]
+struct Update {
+    /// The second in which it was rendered.
+    second: u64,
+    /// Counts the changes of `event`.
+    version: u64,
+    event: Bytes,
+}
+
+type SharedUpdate = tokio::sync::Mutex<Update>;
+
+pub struct Updates {
+    backend: Backend,
+    /// Seconds are counted from here.
+    began: Instant,
+    /// Each open stream holds a strong reference.
+    audiences: Mutex<HashMap<Audience, Weak<SharedUpdate>>>,
+}
+
+impl Updates {
+    pub fn new(backend: &Backend) -> Self {
+        Self { backend: backend.clone(), began: Instant::now(), audiences: Mutex::default() }
+    }
+
+    pub fn stream(self: &Arc<Self>, visit: Visit) -> Response {
+        // The second header keeps nginx from buffering the events.
+        let headers = [(CONTENT_TYPE.as_str(), "text/event-stream"), ("x-accel-buffering", "no")];
+        let audience = Audience::of(&visit.caller, &visit.clock);
+        let Some(update) = self.join(audience) else { return (headers, TOO_MANY).into_response() };
+        let viewer = Viewer {
+            updates: Arc::clone(self),
+            visit,
+            audience,
+            update,
+            sent_version: 0,
+            checked_in: self.second(),
+            ends_at: Instant::now() + STREAM_LIFETIME,
+        };
+        let events = stream::unfold(viewer, |mut viewer| async move {
+            let event = viewer.next_event().await?;
+            Some((Ok::<_, Infallible>(event), viewer))
+        });
+        let events = events.take_until(self.backend.draining.clone().cancelled_owned());
+        (headers, Body::from_stream(events)).into_response()
+    }
+
+    /// `None` if too many streams are open.
+    fn join(&self, audience: Audience) -> Option<Arc<SharedUpdate>> {
+        let mut audiences = self.audiences.lock().unwrap_or_else(PoisonError::into_inner);
+        audiences.retain(|_, update| update.strong_count() > 0);
+        let all: usize = audiences.values().map(Weak::strong_count).sum();
+        let alike =
+            || audiences.iter().filter(|(other, _)| other.group == audience.group && other.role == audience.role);
+        let streams: usize = alike().map(|(_, update)| update.strong_count()).sum();
+        let other_zones = alike().filter(|(other, _)| **other != audience).count();
+        if all >= STREAMS_MAX || streams >= STREAMS_OF_A_ROLE_MAX || other_zones >= ZONES_OF_A_ROLE_MAX {
+            return None;
+        }
+        let update = audiences.get(&audience).and_then(Weak::upgrade).unwrap_or_default();
+        audiences.insert(audience, Arc::downgrade(&update));
+        Some(update)
+    }
+
+    fn second(&self) -> u64 {
+        self.began.elapsed().as_secs()
+    }
+}
+
+/// One open stream.
+struct Viewer {
+    updates: Arc<Updates>,
+    visit: Visit,
+    audience: Audience,
+    update: Arc<SharedUpdate>,
+    sent_version: u64,
+    /// The second in which the token was last checked.
+    checked_in: u64,
+    ends_at: Instant,
+}
+
+impl Viewer {
+    /// Waits for a change. `None` ends the stream.
+    async fn next_event(&mut self) -> Option<Bytes> {
+        for _ in 0..KEEP_ALIVE_SECONDS {
+            let second = self.updates.second() + 1;
+            let at = self.updates.began + Duration::from_secs(second);
+            if at >= self.ends_at {
+                return None;
+            }
+            sleep_until(at).await;
+            if second >= self.checked_in + TOKEN_CHECK_SECONDS {
+                self.check_token().await?;
+                self.checked_in = second;
+            }
+            let mut update = self.update.lock().await;
+            if update.second < second {
+                let event = self.render().await?;
+                let version = update.version + u64::from(event != update.event);
+                *update = Update { second, version, event };
+            }
+            if update.version != self.sent_version {
+                self.sent_version = update.version;
+                return Some(update.event.clone());
+            }
+        }
+        Some(Bytes::from_static(KEEP_ALIVE))
+    }
+
+    /// `None` if the session has ended, or its token belongs to another audience now.
+    async fn check_token(&self) -> Option<()> {
+        let caller: Caller = self.visit.api.get("/api/v1/whoami").await.ok()?;
+        (!self.visit.is_signed_out() && Audience::of(&caller, &self.visit.clock) == self.audience).then_some(())
+    }
+
+    async fn render(&self) -> Option<Bytes> {
+        let mut clock = self.visit.clock;
+        clock.now = self.updates.backend.clock.now();
+        let view = View::read(&self.visit.api, clock).await.ok()?;
+        // A token that has gained rights must not pass what it reads to its former audience.
+        self.check_token().await?;
+        Some(event(&view.render().ok()?))
+    }
+}
+
+/// An event without a name, which htmx swaps into the page. It also undoes the long delay of [`TOO_MANY`].
+fn event(html: &str) -> Bytes {
+    format!("retry: 500\ndata: {}\n\n", html.replace('\r', "").replace('\n', "\ndata: ")).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_breaks_in_a_name_do_not_begin_another_event() {
+        assert_eq!(event("a\r\revent: b\n\nc"), "retry: 500\ndata: aevent: b\ndata: \ndata: c\n\n");
+    }
+}

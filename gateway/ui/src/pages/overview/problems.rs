@@ -1,0 +1,103 @@
+//! What needs attention, and the action for each.
+
+use roadstead_gateway::api::{Cause, Expiry, FullUpstream, UpstreamFailure, Why};
+
+use crate::components::Sign;
+use crate::format::{counted, sentence};
+use crate::pages::cluster::ClusterProblem;
+use crate::pages::upstream_health::UpstreamHealth;
+use crate::visit::Visit;
+
+/// An expiry is shown this long before, and for a week after it.
+const EXPIRY_WARNING_DAYS: i64 = 30;
+
+pub struct Problem {
+    pub sign: Sign,
+    /// The headline of the page, if this is the worst problem.
+    pub headline: String,
+    pub fact: String,
+    pub consequence: String,
+    /// Labels and addresses. The last one is the main action.
+    pub actions: Vec<(&'static str, String)>,
+}
+
+impl From<ClusterProblem> for Problem {
+    fn from(ClusterProblem { sign, fact, consequence }: ClusterProblem) -> Self {
+        let actions = vec![("See the cluster", "/ui/cluster".to_owned())];
+        Self { sign, fact: fact.trim_end_matches('.').to_owned(), headline: fact, consequence, actions }
+    }
+}
+
+pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
+    let failing = upstreams.iter().filter_map(|health| Some((&health.upstream, health.upstream.failure.as_ref()?)));
+    let failing: Vec<_> = failing.collect();
+    // The search reads all stories, so it runs only when it can add something.
+    let why = if failing.len() == 1 { visit.api.get::<Why>("/api/v1/why?limit=1").await.ok() } else { None };
+    let mut problems: Vec<_> =
+        failing.into_iter().map(|(upstream, failure)| of_upstream(visit, upstream, failure, why.as_ref())).collect();
+    let expiries: Vec<Expiry> = visit.api.get("/api/v1/expiries?per_page=100").await.unwrap_or_default();
+    let near = expiries.iter().filter(|expiry| (-7..=EXPIRY_WARNING_DAYS).contains(&expiry.days_left));
+    problems.extend(near.map(|expiry| of_expiry(visit, expiry)));
+    problems
+}
+
+fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure, why: Option<&Why>) -> Problem {
+    let name = &upstream.common.name;
+    let (verb, causes): (_, &[Cause]) = if failure.refuses_credentials {
+        ("refuses our password", &[Cause::UpstreamCredentials])
+    } else {
+        ("does not answer as it should", &[Cause::UpstreamUnavailable, Cause::UpstreamTimeout, Cause::RateLimit])
+    };
+    let failed = why.and_then(|why| why.last_hour.iter().find(|count| causes.contains(&count.cause)));
+    let mut actions = Vec::new();
+    actions.extend(failed.map(|count| ("See one of them", format!("/ui/why?cause={}", count.cause))));
+    let label = match (visit.may_change(upstream.common.group_id), failure.refuses_credentials) {
+        (true, true) => "Replace the password",
+        (true, false) => "Test the connection",
+        (false, _) => "See the upstream",
+    };
+    actions.push((label, format!("/ui/upstreams/{}", upstream.common.id)));
+    let fact = match failed {
+        Some(count) => {
+            format!(
+                "{} failed at “{name}” since {}",
+                counted(count.requests, "request"),
+                visit.clock.text(&count.first_at)
+            )
+        }
+        None => format!("The last request to “{name}” failed at {}", visit.clock.text(&failure.at)),
+    };
+    let cause = match &upstream.common.username {
+        Some(user) if failure.refuses_credentials => format!("It refuses the user “{user}”."),
+        _ => sentence(&failure.cause),
+    };
+    Problem {
+        sign: Sign::Bad,
+        headline: format!("Some pulls fail: the upstream “{name}” {verb}."),
+        fact,
+        consequence: format!("{cause} Cached images are still served."),
+        actions,
+    }
+}
+
+fn of_expiry(visit: &Visit, expiry: &Expiry) -> Problem {
+    let is_token = expiry.kind == "token";
+    let when = match u64::try_from(expiry.days_left) {
+        Ok(0) => "ends within a day".to_owned(),
+        Ok(days) => format!("ends in {}", counted(days, "day")),
+        Err(_) => "has ended".to_owned(),
+    };
+    let fact = format!("The {} “{}” {when}", expiry.kind, expiry.name);
+    let (consequence, action) = if is_token {
+        ("Clients that use it need a new one.", visit.is_admin().then_some(("Tokens", "/ui/settings/tokens")))
+    } else {
+        ("Connections that depend on it fail then.", Some(("Certificates", "/ui/cluster#certificates")))
+    };
+    Problem {
+        sign: if expiry.days_left < 0 && !is_token { Sign::Bad } else { Sign::Warn },
+        headline: format!("{fact}."),
+        fact,
+        consequence: consequence.to_owned(),
+        actions: action.into_iter().map(|(label, address)| (label, address.to_owned())).collect(),
+    }
+}

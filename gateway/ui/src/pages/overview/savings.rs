@@ -1,0 +1,138 @@
+//! What the cache saved: a chart by hour, and the sums of today and of 30 days.
+
+use askama::Template;
+use axum::response::{IntoResponse as _, Redirect};
+use http::header::SET_COOKIE;
+use roadstead_gateway::api::{DEFAULT_PRICE_PER_GB, Saved, Savings, Time, Traffic, TrafficPeriod};
+use roadstead_proto::domain::time::Timestamp;
+
+use crate::components::{Chart, Form, Series};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{self, DAY, LocalClock, timestamp};
+use crate::visit::Visit;
+
+const HOUR_MS: u64 = 3_600_000;
+const CHART_DAYS: u32 = 14;
+/// The cookie with the price and its currency. The server stores neither.
+const PRICE: &str = "price";
+
+#[derive(Template)]
+#[template(path = "overview/savings.html")]
+pub struct SavingsSection {
+    chart: Chart,
+    today: Saved,
+    month: Saved,
+    price: Form,
+}
+
+impl askama::filters::HtmlSafe for SavingsSection {}
+
+impl SavingsSection {
+    /// `None` if nothing was pulled in 30 days.
+    pub async fn read(visit: &Visit) -> Result<Option<Self>> {
+        let price = visit.cookie(PRICE).map(|text| Fields::parse(text.as_bytes()));
+        let default = || Fields::default().with("price", DEFAULT_PRICE_PER_GB).with("currency", "$");
+        let price = price.filter(|price| price_of(price).is_some()).unwrap_or_else(default);
+        let saved_since = async |from: Time| {
+            let query = Fields::default().with("from", from).with("price_per_gb", price.text("price"));
+            visit.api.get::<Savings>(&query.link("/api/v1/traffic/savings")).await.map(|savings| savings.total)
+        };
+        let by_hour = Fields::default().with("step", "hour").with("from", visit.clock.before(CHART_DAYS * DAY));
+        let by_hour = by_hour.link("/api/v1/traffic");
+        // Each query makes the gateway report its newest counts. Concurrent ones share a report.
+        let (month, today, traffic) = tokio::try_join!(
+            saved_since(visit.clock.before(30 * DAY)),
+            saved_since(visit.clock.midnight(visit.clock.now).into()),
+            visit.api.get::<Traffic>(&by_hour),
+        )?;
+        let chart = chart(&traffic.periods, visit.clock);
+        Ok((month.pulls > 0).then(|| Self { chart, today, month, price: Form::new(price) }))
+    }
+
+    pub fn headline(&self) -> String {
+        match (saved_bytes(&self.today), saved_bytes(&self.month)) {
+            (0, 0) => {
+                format!("Everything works. The cache has answered {}.", format::counted(self.month.pulls, "pull"))
+            }
+            (0, month) => format!("Everything works. The cache saved {} in 30 days.", format::bytes(month)),
+            (today, _) => format!("Everything works. The cache saved {} of downloads today.", format::bytes(today)),
+        }
+    }
+
+    fn money(&self, saved: &Saved) -> String {
+        let amount = match saved.saved_money.max(0.0) {
+            amount @ ..10.0 => format!("{amount:.2}"),
+            amount => format::count(amount.round() as u64),
+        };
+        format!("{amount}\u{a0}{}", self.price.values.text("currency"))
+    }
+
+    fn rows(&self) -> [(&'static str, &Saved); 2] {
+        [("Today", &self.today), ("30 days", &self.month)]
+    }
+}
+
+/// Warm-ups can download more than clients have pulled.
+fn saved_bytes(saved: &Saved) -> u64 {
+    u64::try_from(saved.saved_bytes).unwrap_or(0)
+}
+
+fn price_of(fields: &Fields) -> Option<f64> {
+    fields.parsed("price").filter(|price| (0.0..=1e6).contains(price) && fields.text("currency").chars().count() <= 3)
+}
+
+pub async fn set_price(visit: Visit) -> Result {
+    let refusal = "the price has to be a number such as 0.05, and the currency may have three characters";
+    let price = price_of(&visit.form).ok_or_else(|| PageError::field("price", refusal))?;
+    let value = Fields::default().with("price", price).with("currency", visit.form.text("currency")).link("");
+    let cookie = visit.set_cookie(PRICE, value.trim_start_matches('?'), 400 * DAY);
+    Ok(([(SET_COOKIE, cookie)], Redirect::to("/ui/")).into_response())
+}
+
+/// Begins with the first traffic, and covers at least a day.
+fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
+    let hour_of = |period: &TrafficPeriod| timestamp(&period.start).0 / HOUR_MS;
+    let last = clock.now.0 / HOUR_MS;
+    let first = periods.first().map_or(last, hour_of).min(last.saturating_sub(24));
+    let values = |bytes: fn(&TrafficPeriod) -> u64| {
+        let mut values = vec![0.0; (first..=last).count()];
+        for period in periods {
+            if let Some(value) = values.get_mut(hour_of(period).saturating_sub(first) as usize) {
+                *value += bytes(period) as f64;
+            }
+        }
+        values
+    };
+    let axis = if last - first > 72 { "%a %-d" } else { "%H:%M" };
+    let time = |hour| Timestamp(hour * HOUR_MS);
+    let sum = |bytes: fn(&TrafficPeriod) -> u64| format::bytes(periods.iter().map(bytes).sum::<u64>());
+    Chart {
+        title: "What the cache saved".to_owned(),
+        summary: format!(
+            "Bytes per hour since {}: {} served to clients, and {} downloaded from upstreams.",
+            clock.format(time(first), "%-d %B"),
+            sum(|period| period.served_bytes),
+            sum(|period| period.downloaded_bytes),
+        ),
+        height: 220.0,
+        times: (first..=last)
+            .map(|hour| (clock.format(time(hour), axis), clock.format(time(hour), "%a %-d, %H:%M")))
+            .collect(),
+        series: vec![
+            Series {
+                name: "served to clients",
+                fill: "f-accent-soft",
+                line: "l-accent",
+                values: values(|period| period.served_bytes),
+            },
+            Series {
+                name: "downloaded from upstreams",
+                fill: "f-ink",
+                line: "",
+                values: values(|period| period.downloaded_bytes),
+            },
+        ],
+        unit: |bytes| format!("{}/h", format::bytes(bytes as u64).replace(".00", "").replace(".0\u{a0}", "\u{a0}")),
+    }
+}

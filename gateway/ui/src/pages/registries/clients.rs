@@ -1,0 +1,80 @@
+//! The commands and files that set up each client, as in `docs/users/clients.md` and `docs/users/ci.md`.
+
+use askama::Template;
+use roadstead_gateway::api::FullRegistry;
+
+use crate::components::{Command, Prose};
+use crate::visit::Visit;
+
+#[derive(Template)]
+#[template(path = "registries/clients.html")]
+pub struct Clients(Vec<Tab>);
+
+impl askama::filters::HtmlSafe for Clients {}
+
+struct Tab {
+    /// Selects the panel in the style sheet.
+    key: &'static str,
+    label: &'static str,
+    text: Prose,
+    commands: Vec<Command>,
+}
+
+impl Clients {
+    pub fn of(visit: &Visit, registry: &FullRegistry) -> Self {
+        let host = visit.host();
+        let base_url = &visit.base_url;
+        let path = registry.pull_prefix.trim_matches('/');
+        let pull = format!("docker pull {host}/{path}/library/alpine:3.20");
+        let login = |client| registry.needs_token.then(|| format!("{client} login {host} --username ci"));
+        let insecure = if base_url.starts_with("http:") { "\ninsecure = true" } else { "" };
+
+        let mirror = format!("host.\"{base_url}/{path}\"");
+        let mut hosts = format!(
+            "server = \"https://registry-1.docker.io\"\n\n[{mirror}]\n  capabilities = [\"pull\", \"resolve\"]"
+        );
+        if registry.needs_token {
+            hosts += &format!(
+                "\n\n[{mirror}.header]\n  # printf 'ci:%s' TOKEN | base64 -w0\n  authorization = \"Basic BASE64\""
+            );
+        }
+        let podman = format!(
+            "[[registry]]\nlocation = \"docker.io\"\n\n[[registry.mirror]]\nlocation = \"{host}/{path}\"{insecure}"
+        );
+        let gitlab = format!(
+            "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \
+             - echo \"$CI_JOB_TOKEN\" | docker login -u gitlab-ci-token --password-stdin {host}\n    - {pull}"
+        );
+        let github = format!(
+            "permissions:\n  id-token: write\nsteps:\n  - run: |\n      \
+             token=$(curl -sSf -H \"Authorization: Bearer $ACTIONS_ID_TOKEN_REQUEST_TOKEN\" \\\n        \
+             \"$ACTIONS_ID_TOKEN_REQUEST_URL&audience={base_url}\" | jq -r .value)\n      \
+             echo \"::add-mask::$token\"\n      echo \"$token\" | docker login -u github --password-stdin {host}\n      {pull}"
+        );
+        let secret = format!(
+            "kubectl create secret docker-registry roadstead --docker-server={host} --docker-username=ci --docker-password=\"$(cat token)\""
+        );
+
+        let tab = |key, label, text: &str, commands: [Option<String>; 2]| Tab {
+            key,
+            label,
+            text: Prose::new(text),
+            commands: commands.into_iter().flatten().map(Command::new).collect(),
+        };
+        let hosts_text = "Images keep their names. Save this as `/etc/containerd/certs.d/docker.io/hosts.toml`; it applies without a restart.";
+        let podman_text = "Images keep their names. Add this to `/etc/containers/registries.conf`.";
+        let gitlab_text =
+            "Jobs sign in with their own job token, once an admin has added the GitLab instance in the settings.";
+        let github_text =
+            "Jobs sign in with their ID token, once an admin has added GitHub as an identity provider in the settings.";
+        let secret_text = "Nodes pull through containerd: see there. For single pods, create a pull secret.";
+        Self(vec![
+            tab("docker", "docker", "Put the address in front of the image’s name.", [login("docker"), Some(pull)]),
+            tab("containerd", "containerd", hosts_text, [Some(hosts), None]),
+            tab("podman", "podman", podman_text, [Some(podman), login("podman")]),
+            tab("gitlab", "GitLab CI", gitlab_text, [Some(gitlab), None]),
+            tab("github", "GitHub Actions", github_text, [Some(github), None]),
+            tab("kubernetes", "Kubernetes", secret_text, [Some(secret), None]),
+        ])
+    }
+}

@@ -1,0 +1,109 @@
+//! The name and access of a registry; purging and deleting it.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{FullRegistry, FullRegistryFields, RegistryFields};
+use serde::de::IgnoredAny;
+
+use super::address;
+use crate::api::V4;
+use crate::components::{Form, Question};
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::visit::Visit;
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/registries/{id}/edit", get(show).post(save))
+        .route("/ui/registries/{id}/purge", post(purge))
+        .route("/ui/registries/{id}/delete", post(delete))
+}
+
+#[derive(Template)]
+#[template(path = "registries/edit.html")]
+struct EditRegistry<'a> {
+    visit: &'a Visit,
+    registry: &'a FullRegistry,
+    form: Form,
+}
+
+async fn changeable(visit: &Visit, id: u64) -> Result<FullRegistry> {
+    let registry = visit.registry(id).await?;
+    visit.check_may_change(registry.common.group_id)?;
+    Ok(registry)
+}
+
+async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = changeable(&visit, id).await?;
+    let values = Fields::default()
+        .with("name", &registry.common.name)
+        .with("description", registry.common.description.as_deref().unwrap_or_default())
+        .with("anonymous_pull", registry.anonymous_pull);
+    visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form: Form::new(values) })
+}
+
+async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = changeable(&visit, id).await?;
+    if let Err(error) = change(&visit, &registry).await {
+        let form = Form::refused(&visit.form, error)?;
+        return visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form });
+    }
+    visit.done(&address(id), "The registry was saved.")
+}
+
+async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
+    let form = &visit.form;
+    let id = registry.common.id;
+    let fields = RegistryFields {
+        name: Some(form.text("name").to_owned()),
+        description: Some(form.text("description").to_owned()),
+    };
+    let _: IgnoredAny = visit.api.send(Method::PATCH, &format!("{V4}/registries/{id}"), &fields).await?;
+    if form.has("anonymous_pull") != registry.anonymous_pull {
+        let fields = FullRegistryFields {
+            anonymous_pull: Some(!registry.anonymous_pull),
+            open_shared_upstreams: form.parsed("open_shared_upstreams"),
+        };
+        let _: IgnoredAny = visit.api.send(Method::PATCH, &format!("/api/v1/registries/{id}"), &fields).await?;
+    }
+    Ok(())
+}
+
+async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
+    let name = changeable(&visit, id).await?.common.name;
+    let question = Question {
+        title: format!("Purge the cache of “{name}”?"),
+        consequence:
+            "The images of upstreams that only this registry uses are deleted. The next pulls download them again."
+                .to_owned(),
+        keep: "Keep them",
+        back: address(id),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{V4}/registries/{id}/cache")).await?;
+    visit.done(&address(id), format!("The cache of “{name}” was purged."))
+}
+
+async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+    let name = changeable(&visit, id).await?.common.name;
+    let question = Question {
+        title: format!("Delete “{name}”?"),
+        consequence: "Every pull from its address fails then. Upstreams that only it uses are deleted too, with their passwords and \
+                      cached images. A new registry gets another address."
+            .to_owned(),
+        keep: "Keep it",
+        back: address(id),
+        typed: Some(name.clone()),
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{V4}/registries/{id}")).await?;
+    visit.done("/ui/registries", format!("“{name}” was deleted."))
+}

@@ -1,0 +1,191 @@
+//! A registry: which upstreams it asks, and whether they answer.
+//!
+//! | file | what it decides or holds |
+//! |---|---|
+//! | `mod.rs` | the page of a registry, and the order of its upstreams |
+//! | `create` | a new registry, with the public upstreams that were chosen |
+//! | `edit` | the name and access of a registry; purging and deleting it |
+//! | `clients` | the commands and files that set up each client |
+//! | `warm_up` | images that are downloaded before a client pulls them |
+
+mod clients;
+mod create;
+mod edit;
+mod warm_up;
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{FullRegistry, LinkPosition, Refusals, RegistryUpstream, Rule, Savings, ScheduledWarmUp};
+use serde::de::IgnoredAny;
+
+use self::clients::Clients;
+use super::upstream_health::UpstreamHealth;
+use super::upstreams::RuleText;
+use crate::api::V4;
+use crate::components::Sign;
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{self, DAY, counted};
+use crate::visit::Visit;
+
+/// More registries are chosen from a list.
+const LINKS_MAX: usize = 7;
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/registries", get(choose))
+        .route("/ui/registries/{id}", get(show))
+        .route("/ui/registries/{id}/move", post(move_upstream))
+        .merge(create::routes())
+        .merge(edit::routes())
+        .merge(warm_up::routes())
+}
+
+/// What clients put in front of the name of an image.
+pub fn prefix(visit: &Visit, registry: &FullRegistry) -> String {
+    format!("{}/{}/", visit.host(), registry.pull_prefix.trim_matches('/'))
+}
+
+fn address(id: u64) -> String {
+    format!("/ui/registries/{id}")
+}
+
+/// Leads to the registry that was chosen from the list, or to the first one.
+async fn choose(visit: Visit) -> Result {
+    let id = match visit.query.parsed("id") {
+        Some(id) => Some(id),
+        None => visit.registries().await?.first().map(|registry| registry.common.id),
+    };
+    Ok(Redirect::to(&id.map_or("/ui/".to_owned(), address)).into_response())
+}
+
+#[derive(Template)]
+#[template(path = "registries/page.html")]
+struct RegistryPage<'a> {
+    visit: &'a Visit,
+    registry: &'a FullRegistry,
+    all: &'a [FullRegistry],
+    may_change: bool,
+    headline: String,
+    remark: String,
+    order: Vec<Place>,
+    rules: Vec<RuleRow>,
+    warm_up: Option<ScheduledWarmUp>,
+    clients: Clients,
+}
+
+/// An upstream at its position.
+struct Place {
+    link: RegistryUpstream,
+    health: UpstreamHealth,
+    /// Its previous position, if it was just moved.
+    moved_from: Option<u32>,
+}
+
+impl Place {
+    /// After a move, the focus stays on the button that moves further, if there is one.
+    fn focuses_up(&self, count: usize) -> Option<bool> {
+        let position = self.link.position;
+        self.moved_from.map(|from| position as usize == count || (position > 1 && position < from))
+    }
+}
+
+struct RuleRow {
+    rule: Rule,
+    upstream_id: u64,
+    upstream: String,
+    refused: u64,
+}
+
+async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let all = visit.registries().await?;
+    let registry = all.iter().find(|registry| registry.common.id == id).ok_or_else(PageError::not_found)?;
+    let order = places(&visit, registry).await?;
+    let of_registry = Fields::default().with("registry_id", id);
+    let pulls = visit
+        .api
+        .get::<Savings>(&of_registry.link("/api/v1/traffic/savings"))
+        .await
+        .map_or(0, |saved| saved.total.pulls);
+    let mut remark = registry.common.description.as_deref().map(format::sentence).into_iter().collect::<Vec<_>>();
+    remark.extend((pulls > 0).then(|| format!("{} in 30 days.", counted(pulls, "pull"))));
+    remark.push(if registry.needs_token { "Pulls need a token." } else { "Pulls need no token." }.to_owned());
+    let page = RegistryPage {
+        visit: &visit,
+        registry,
+        all: &all,
+        may_change: visit.may_change(registry.common.group_id),
+        headline: headline(&registry.common.name, &order),
+        remark: remark.join(" "),
+        rules: rule_rows(&visit, of_registry, &order).await,
+        order,
+        warm_up: warm_up::scheduled(&visit, id).await?,
+        clients: Clients::of(&visit, registry),
+    };
+    visit.page(&registry.common.name, &page)
+}
+
+async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
+    let link_of = |id: u64| registry.registry_upstreams.iter().find(|link| link.upstream_id == id);
+    let mut upstreams = visit.upstreams().await?;
+    upstreams.retain(|upstream| link_of(upstream.common.id).is_some());
+    let place = |health: UpstreamHealth| {
+        let link = link_of(health.upstream.common.id)?.clone();
+        let moved_from = visit.query.parsed("from").filter(|_| visit.query.parsed("moved") == Some(link.id));
+        Some(Place { link, health, moved_from })
+    };
+    let mut order: Vec<Place> = UpstreamHealth::of(visit, upstreams).await.into_iter().filter_map(place).collect();
+    order.sort_by_key(|place| place.link.position);
+    Ok(order)
+}
+
+fn headline(name: &str, order: &[Place]) -> String {
+    let failing: Vec<_> = order.iter().filter(|place| place.health.state.sign == Sign::Bad).collect();
+    let asks = format!("“{name}” asks {}.", counted(order.len() as u64, "upstream"));
+    match failing[..] {
+        _ if order.is_empty() => format!("“{name}” has no upstream yet."),
+        [] => asks,
+        [one] => format!("{asks} One {}.", one.health.state.text),
+        _ => format!("{asks} {} of them fail.", failing.len()),
+    }
+}
+
+async fn rule_rows(visit: &Visit, query: Fields, order: &[Place]) -> Vec<RuleRow> {
+    let upstreams = || order.iter().map(|place| &place.health.upstream);
+    if upstreams().all(|upstream| upstream.rules.is_empty()) {
+        return Vec::new();
+    }
+    let target = query.with("from", visit.clock.before(7 * DAY)).link("/api/v1/traffic/refusals");
+    let refusals = visit.api.get::<Refusals>(&target).await.map(|refusals| refusals.rules).unwrap_or_default();
+    let mut rows = Vec::new();
+    for upstream in upstreams() {
+        for rule in &upstream.rules {
+            let text = Some(rule.to_string());
+            let own =
+                refusals.iter().filter(|row| row.owner.upstream_id == Some(upstream.common.id) && row.rule == text);
+            rows.push(RuleRow {
+                rule: rule.clone(),
+                upstream_id: upstream.common.id,
+                upstream: upstream.common.name.clone(),
+                refused: own.map(|row| row.refused_pulls).sum(),
+            });
+        }
+    }
+    rows
+}
+
+/// With `from`, the next page offers to undo the move.
+async fn move_upstream(visit: Visit, Path(id): Path<u64>) -> Result {
+    let link: u64 = visit.form.parsed("link").ok_or_else(PageError::not_found)?;
+    let position = LinkPosition { position: visit.form.parsed("position").unwrap_or_default() };
+    let _: IgnoredAny = visit.api.send(Method::PATCH, &format!("{V4}/registry_upstreams/{link}"), &position).await?;
+    let next = match visit.form.parsed::<u32>("from") {
+        Some(from) => Fields::default().with("moved", link).with("from", from),
+        None => Fields::default(),
+    };
+    Ok(Redirect::to(&next.link(&address(id))).into_response())
+}

@@ -1,0 +1,111 @@
+//! Images that are downloaded before a client pulls them, now or regularly.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use futures::stream;
+use http::Method;
+use roadstead_gateway::api::{
+    FullRegistry, ScheduledWarmUp, ScheduledWarmUpFields, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmedImage,
+};
+use serde::de::IgnoredAny;
+
+use super::address;
+use crate::components::{Form, ImageName, Prose, Sign};
+use crate::error::{Result, optional};
+use crate::fields::Fields;
+use crate::format;
+use crate::progress::{self, Lines};
+use crate::visit::Visit;
+
+pub fn routes() -> Router {
+    Router::new().route("/ui/registries/{id}/warm-up", get(show).post(submit))
+}
+
+fn path(id: u64) -> String {
+    format!("/api/v1/registries/{id}/warm_up")
+}
+
+pub async fn scheduled(visit: &Visit, id: u64) -> Result<Option<ScheduledWarmUp>> {
+    let warm_up: Option<Option<ScheduledWarmUp>> = optional(visit.api.get(&path(id)).await)?;
+    Ok(warm_up.flatten().filter(|warm_up| !warm_up.images.is_empty()))
+}
+
+#[derive(Template)]
+#[template(path = "registries/warm_up.html")]
+struct WarmUpPage<'a> {
+    registry: &'a FullRegistry,
+    is_scheduled: bool,
+    form: Form,
+}
+
+#[derive(Template)]
+#[template(path = "registries/downloads.html")]
+struct Downloads {
+    registry: u64,
+    images: u64,
+}
+
+/// The last line of an image.
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"<li>{% if let Some(error) = self.0.error %}{{ Sign::Bad }}<div><h2>{{ ImageName::new(self.0.image.as_str()) }}</h2><p>{{ Prose::new(error) }}</p></div>
+        {%- else %}{{ Sign::Well }}<div><h2>{{ ImageName::new(self.0.image.as_str()) }}</h2><p>is cached: {{ format::bytes(self.0.bytes) }}</p></div>{% endif %}</li>"#
+)]
+struct Finished(WarmedImage);
+
+async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.registry(id).await?;
+    visit.check_may_change(registry.common.group_id)?;
+    let warm_up = scheduled(&visit, id).await?;
+    let values = match &warm_up {
+        Some(warm_up) => Fields::default()
+            .with("images", warm_up.images.join("\n"))
+            .with("platforms", warm_up.platforms.join(", "))
+            .with("every_hours", warm_up.every_hours),
+        None => Fields::default().with("every_hours", WARM_UP_HOURS_DEFAULT),
+    };
+    visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled: warm_up.is_some(), form: Form::new(values) })
+}
+
+async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.registry(id).await?;
+    let error = match carry_out(&visit, id).await {
+        Ok(response) => return Ok(response),
+        Err(error) => error,
+    };
+    let is_scheduled = scheduled(&visit, id).await?.is_some();
+    visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled, form: Form::refused(&visit.form, error)? })
+}
+
+async fn carry_out(visit: &Visit, id: u64) -> Result {
+    let form = &visit.form;
+    let warm_up = WarmUpFields {
+        images: form.words("images"),
+        platforms: form.has("platforms").then(|| form.words("platforms")),
+    };
+    match form.text("action") {
+        "stop" => {
+            visit.api.delete(&path(id)).await?;
+            visit.done(&address(id), "No images are downloaded regularly any more.")
+        }
+        "schedule" => {
+            let fields = ScheduledWarmUpFields { warm_up, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };
+            let _: IgnoredAny = visit.api.send(Method::PUT, &path(id), &fields).await?;
+            visit.done(&address(id), "The warm-up was saved.")
+        }
+        _ => {
+            let lines = Lines::new(visit.api.start(Method::POST, &path(id), &warm_up).await?);
+            let results = stream::unfold(lines, |mut lines| async move {
+                let image: WarmedImage = lines.next().await?;
+                // A line break keeps proxies from closing a connection that is idle until the next result.
+                let has_ended = image.is_complete || image.error.is_some();
+                Some((if has_ended { Finished(image).to_string() } else { "\n".to_owned() }, lines))
+            });
+            let page = visit.page("Warm-up", &Downloads { registry: id, images: warm_up.images.len() as u64 })?;
+            progress::growing(page, results).await
+        }
+    }
+}

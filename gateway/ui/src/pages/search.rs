@@ -1,0 +1,239 @@
+//! The one search: for pages, registries, upstreams and images, and for the cause of an error.
+
+use askama::Template;
+use axum::Router;
+use axum::response::{Html, IntoResponse as _, Redirect};
+use axum::routing::get;
+use roadstead_gateway::api::{FullRegistry, FullUpstream, Image};
+use roadstead_proto::domain::clues::is_request_id;
+use roadstead_proto::domain::image_reference::ImageReference;
+use roadstead_proto::domain::limits;
+use roadstead_proto::domain::upstream::UpstreamSettings;
+
+use super::images::{self, with_reference};
+use super::why;
+use crate::components::ImageName;
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::format::count;
+use crate::layout::MENU;
+use crate::visit::Visit;
+
+/// Most hits of one kind.
+const HITS_MAX: usize = 6;
+/// Pages show this many digits of a digest or a request ID.
+const SHORT_ID: usize = 12;
+/// Pages that the menu does not have.
+const OTHER_PAGES: [(&str, &str); 2] = [("Why did my pull fail?", "/ui/why"), ("Keys", "/ui/keys")];
+
+pub fn routes() -> Router {
+    Router::new().route("/ui/search", get(show).post(show))
+}
+
+/// What the text of a search is.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SearchText<'a> {
+    /// A part of a name, or a request ID that a client chose.
+    Word(&'a str),
+    /// A digest, the beginning of one, or a request ID.
+    Digest(&'a str),
+    /// A pull command, or a name with a host, a tag or a digest.
+    Image(ImageReference),
+    /// A name with spaces, or what a client printed.
+    Prose(&'a str),
+}
+
+impl<'a> SearchText<'a> {
+    pub fn parse(text: &'a str) -> Self {
+        let hex = text.strip_prefix("sha256:").or_else(|| text.strip_prefix("sha512:")).unwrap_or(text);
+        let is_long_enough = hex.len() >= SHORT_ID || hex.len() < text.len();
+        if is_long_enough && hex.len() <= 128 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Self::Digest(text);
+        }
+        let has_spaces = text.contains(char::is_whitespace);
+        let lower = text.to_lowercase();
+        let is_error = lower.split_whitespace().any(|word| ["error", "failed"].contains(&word.trim_matches(':')));
+        match text.parse::<ImageReference>() {
+            Ok(image) if image.repository.as_str() != text && !is_error => Self::Image(image),
+            _ if has_spaces || text.len() > limits::REPOSITORY_NAME_MAX => Self::Prose(text),
+            _ => Self::Word(text),
+        }
+    }
+}
+
+struct Hit {
+    link: String,
+    label: String,
+    /// Whether the label is the name of an image.
+    is_image: bool,
+    note: String,
+}
+
+impl Hit {
+    fn new(link: impl ToString, label: impl ToString, note: &str) -> Self {
+        Self { link: link.to_string(), label: label.to_string(), is_image: false, note: note.to_owned() }
+    }
+
+    fn image(name: &str, registry: Option<u64>, note: &str) -> Self {
+        Self { is_image: true, ..Self::new(ImageName::address(name, registry), name, note) }
+    }
+
+    fn cached(image: &Image, reference: Option<&str>) -> Self {
+        let name = reference.map_or_else(|| image.image.clone(), |reference| with_reference(&image.image, reference));
+        Self::image(&name, image.registry_id, &format!("from {}", image.upstream_name))
+    }
+
+    fn why(text: &str, label: &str) -> Self {
+        Self::new(Fields::default().with("q", text).link("/ui/why"), label, "why a pull failed")
+    }
+}
+
+#[derive(Default, Template)]
+#[template(path = "hits.html")]
+struct Hits {
+    found: Vec<Hit>,
+    /// Guesses at what else the text may mean.
+    offers: Vec<Hit>,
+}
+
+impl askama::filters::HtmlSafe for Hits {}
+
+#[derive(Template)]
+#[template(path = "search.html")]
+struct SearchPage<'a> {
+    text: &'a str,
+    hits: Hits,
+}
+
+/// The palette posts its text, because a pasted log may contain a secret, which an address would carry into the logs of proxies.
+async fn show(visit: Visit) -> Result {
+    let text = if visit.form.has("q") { visit.form.text("q") } else { visit.query.text("q") };
+    let hits = search(&visit, text).await;
+    if visit.is_partial() {
+        // An error page would bring its layout into the palette.
+        let retry = Fields::default().with("q", text).link("/ui/search");
+        let failed = |_| Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] };
+        return Ok(Html(hits.unwrap_or_else(failed).render()?).into_response());
+    }
+    let hits = hits?;
+    match &hits.found[..] {
+        [only] if visit.form.has("q") && only.link.starts_with("/ui/why?") => why::explain(&visit, text).await,
+        [only] => Ok(Redirect::to(&only.link).into_response()),
+        _ => visit.page("Find", &SearchPage { text, hits }),
+    }
+}
+
+async fn search(visit: &Visit, text: &str) -> Result<Hits> {
+    let mut found = match SearchText::parse(text) {
+        SearchText::Word("") => pages(""),
+        SearchText::Word(word) => return by_word(visit, word).await,
+        SearchText::Image(image) => vec![by_reference(visit, &image).await?],
+        SearchText::Prose(text) => by_name(visit, text).await?,
+        SearchText::Digest(start) => {
+            let cached =
+                images::find(visit, Fields::default().with("digest", start).with("per_page", HITS_MAX)).await?;
+            cached.images.iter().map(|image| Hit::cached(image, image.digest.as_deref())).collect()
+        }
+    };
+    if found.is_empty() && (text.contains(char::is_whitespace) || !text.contains(':')) {
+        found.push(Hit::why(
+            text,
+            if is_request_id(text.as_bytes()) { "Explain this request" } else { "Explain this error" },
+        ));
+    }
+    Ok(Hits { found, offers: Vec::new() })
+}
+
+async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
+    let cached = images::find(visit, Fields::default().with("search", word).with("per_page", HITS_MAX)).await?;
+    let mut found = by_name(visit, word).await?;
+    found.extend(cached.images.iter().map(|image| Hit::cached(image, None)));
+    if cached.matching.all > cached.images.len() as u64 {
+        let label = format!("All {} images with “{word}”", count(cached.matching.all));
+        found.push(Hit::new(Fields::default().with("q", word).link("/ui/images"), label, "list"));
+    }
+    let mut offers: Vec<Hit> = cached.similar.iter().map(|name| Hit::image(name, None, "did you mean this?")).collect();
+    if let Ok(image) = word.parse::<ImageReference>() {
+        let named = by_reference(visit, &image).await?;
+        offers.extend(found.iter().all(|hit| hit.link != named.link).then_some(named));
+    }
+    if found.is_empty() && is_request_id(word.as_bytes()) {
+        offers.push(Hit::why(word, "Look for a request with this ID"));
+    }
+    Ok(Hits { found, offers })
+}
+
+fn pages(lower: &str) -> Vec<Hit> {
+    let menu = MENU.iter().map(|(label, segments)| Hit::new(format!("/ui/{}", segments[0]), label, "page"));
+    let others = OTHER_PAGES.iter().map(|(label, link)| Hit::new(link, label, "page"));
+    menu.chain(others).filter(|hit| hit.label.to_lowercase().contains(lower)).collect()
+}
+
+/// Pages, registries and upstreams.
+async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
+    let registries = visit.registries().await?;
+    let upstreams = visit.upstreams().await?;
+    let lower = text.to_lowercase();
+    let matches = |hit: &Hit| hit.label.to_lowercase().contains(&lower);
+    let registry =
+        |one: &FullRegistry| Hit::new(format!("/ui/registries/{}", one.common.id), &one.common.name, "registry");
+    let upstream =
+        |one: &FullUpstream| Hit::new(format!("/ui/upstreams/{}", one.common.id), &one.common.name, "upstream");
+    // An upstream of another group has no page.
+    let own = upstreams.iter().filter(|one| visit.is_admin() || one.common.group_id == visit.caller.group_id);
+    let mut hits = pages(&lower);
+    hits.extend(registries.iter().map(registry).filter(matches).take(HITS_MAX));
+    hits.extend(own.map(upstream).filter(matches).take(HITS_MAX));
+    Ok(hits)
+}
+
+/// The first meaning of a name that is cached, else its first meaning.
+async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
+    let reference = image.reference.as_ref().map(ToString::to_string);
+    let name = |repository: &str| match &reference {
+        Some(reference) => with_reference(repository, reference),
+        None => repository.to_owned(),
+    };
+    if let Some(registry) = image.registry {
+        return Ok(Hit::image(&name(image.repository.as_str()), Some(registry.0), "image"));
+    }
+    let upstreams = visit.upstreams().await?;
+    let settings: Vec<UpstreamSettings> = upstreams.iter().filter_map(FullUpstream::naming).collect();
+    let has_hub = settings.iter().any(UpstreamSettings::is_docker_hub);
+    let meanings = image.repositories(&settings.iter().collect::<Vec<_>>(), has_hub);
+    for repository in &meanings {
+        let cached = images::find(visit, Fields::default().with("image", repository).with("per_page", 1)).await?;
+        if let Some(cached) = cached.images.first() {
+            return Ok(Hit::cached(cached, reference.as_deref()));
+        }
+    }
+    let serves_host = |upstream: &&FullUpstream| {
+        image.namespace.as_ref().is_some_and(|host| upstream.naming().is_some_and(|settings| settings.serves(host)))
+    };
+    let registry = upstreams.iter().filter(serves_host).find_map(|upstream| upstream.registry_upstreams.first());
+    let repository = meanings.first().unwrap_or(&image.repository);
+    Ok(Hit::image(&name(repository.as_str()), registry.map(|link| link.registry_id), "not cached"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_recognised_by_its_form() {
+        let image = |name: &str| SearchText::Image(name.parse().unwrap());
+        for text in ["", "library/python", "Audit", "ci-4711", "cafe", "python:"] {
+            assert_eq!(SearchText::parse(text), SearchText::Word(text));
+        }
+        for text in ["9a1f4c7e02bd", "sha256:9a1f"] {
+            assert_eq!(SearchText::parse(text), SearchText::Digest(text));
+        }
+        for text in ["audit log", "Error: failed to pull python:3", "manifest unknown (request 00c1f2)"] {
+            assert_eq!(SearchText::parse(text), SearchText::Prose(text));
+        }
+        for (text, name) in [("python:3", "python:3"), ("docker pull python", "python"), ("quay.io/a/b", "quay.io/a/b")]
+        {
+            assert_eq!(SearchText::parse(text), image(name));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The form that creates or changes a claim rule, and the deletion of one.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{ClaimRule, ClaimRuleFields, IdentityProviderKind};
+
+use super::frame::{Headline, PROVIDERS};
+use super::grant::{self, Groups, ROLES};
+use super::providers;
+use crate::components::{Form, Question};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format;
+use crate::visit::Visit;
+
+const API: &str = "/api/v1/claim_rules";
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/settings/providers/{id}/rules", get(show_new).post(create))
+        .route("/ui/settings/claim-rules/{id}", get(show).post(change))
+        .route("/ui/settings/claim-rules/{id}/delete", post(delete))
+}
+
+#[derive(Template)]
+#[template(path = "settings/claim_rule.html")]
+struct ClaimRulePage<'a> {
+    headline: Headline,
+    /// `None` for a new rule.
+    id: Option<u64>,
+    back: String,
+    example: &'static str,
+    groups: Groups,
+    form: &'a Form,
+}
+
+async fn page(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> Result {
+    let provider = providers::read(visit, provider_id).await?.settings;
+    let (example, advice) = match provider.kind {
+        IdentityProviderKind::GitLab => {
+            ("project_path = platform/**", "Useful claims: project_path, namespace_path, ref, ref_protected.")
+        }
+        IdentityProviderKind::GitHub => (
+            "repository = octo-org/*",
+            "Any GitHub account can get such a token, so always require repository or repository_owner.",
+        ),
+        IdentityProviderKind::Kubernetes => (
+            "kubernetes.io.namespace = builds",
+            "Useful claims: kubernetes.io.namespace, kubernetes.io.serviceaccount.name.",
+        ),
+        IdentityProviderKind::Generic => ("groups = platform", "The documentation of the provider lists its claims."),
+    };
+    let headline = Headline::new(format!("Which tokens of “{}” does this rule accept?", provider.name), advice);
+    let groups = Groups::read(visit).await?;
+    PROVIDERS.form_page(
+        visit,
+        form,
+        &ClaimRulePage { headline, id, back: providers::address(provider_id), example, groups, form },
+    )
+}
+
+async fn read(visit: &Visit, id: u64) -> Result<ClaimRuleFields> {
+    Ok(visit.api.get::<ClaimRule>(&format!("{API}/{id}")).await?.settings)
+}
+
+fn write_claims(claims: &BTreeMap<String, String>) -> Vec<String> {
+    claims.iter().map(|(name, pattern)| format!("{name} = {pattern}")).collect()
+}
+
+fn parse_claims(lines: &[String]) -> Result<BTreeMap<String, String>> {
+    let mut claims = BTreeMap::new();
+    for (number, line) in (1..).zip(lines) {
+        // A name that is a URL may contain `=`.
+        let Some((name, pattern)) = line.split_once(" = ").or_else(|| line.split_once('=')) else {
+            return Err(PageError::field("claims", format!("line {number} must be a name, “=” and a pattern")));
+        };
+        if claims.insert(name.trim().to_owned(), pattern.trim().to_owned()).is_some() {
+            return Err(PageError::field(
+                "claims",
+                format!("line {number} repeats a name; add one rule for each value"),
+            ));
+        }
+    }
+    Ok(claims)
+}
+
+async fn show_new(visit: Visit, Path(provider_id): Path<u64>) -> Result {
+    page(&visit, provider_id, None, &Form::default()).await
+}
+
+async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let rule = read(&visit, id).await?;
+    let group = Groups::read(&visit).await?.path_of(&rule.group_id);
+    let values = Fields::default().with("claims", write_claims(&rule.claims).join("\n"));
+    page(&visit, rule.provider_id, Some(id), &Form::new(values.with("group_id", group).with("role", rule.role))).await
+}
+
+async fn create(visit: Visit, Path(provider_id): Path<u64>) -> Result {
+    save(&visit, provider_id, None).await
+}
+
+async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
+    save(&visit, read(&visit, id).await?.provider_id, Some(id)).await
+}
+
+async fn save(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
+    match send(visit, provider_id, id).await {
+        Ok(_) => visit.done(&providers::address(provider_id), "The claim rule is saved."),
+        Err(error) => page(visit, provider_id, id, &Form::refused(&visit.form, error)?).await,
+    }
+}
+
+async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result<ClaimRule> {
+    let (group_id, role) = grant::of_form(visit)?;
+    let fields = ClaimRuleFields { provider_id, claims: parse_claims(&visit.form.lines("claims"))?, group_id, role };
+    match id {
+        Some(id) => visit.api.send(Method::PUT, &format!("{API}/{id}"), &fields).await,
+        None => visit.api.send(Method::POST, API, &fields).await,
+    }
+}
+
+async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+    let rule = read(&visit, id).await?;
+    let back = providers::address(rule.provider_id);
+    let claims = format::list(&write_claims(&rule.claims));
+    let question = Question {
+        title: "Delete the claim rule?".to_owned(),
+        consequence: format!("Tokens with {claims} are then refused, unless another rule accepts them."),
+        keep: "Keep it",
+        back: back.clone(),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{API}/{id}")).await?;
+    visit.done(&back, format!("The rule for {claims} is deleted."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_is_one_claim() {
+        for (text, expected) in [
+            ("ref=main\nproject_path = a/**", Ok("project_path = a/**\nref = main")),
+            ("https://a.example/?x=y = b=c", Ok("https://a.example/?x=y = b=c")),
+            ("ref = main\nref", Err("line 2 must be a name, “=” and a pattern")),
+            ("ref = a\nref = b", Err("line 2 repeats a name; add one rule for each value")),
+        ] {
+            let parsed = parse_claims(&text.lines().map(str::to_owned).collect::<Vec<_>>());
+            let found = parsed.map(|claims| write_claims(&claims).join("\n")).map_err(|error| error.message);
+            assert_eq!(found, expected.map(str::to_owned).map_err(str::to_owned));
+        }
+    }
+}

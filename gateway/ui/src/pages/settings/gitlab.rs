@@ -1,0 +1,167 @@
+//! The GitLab instance whose job tokens are accepted, and the rules for its projects.
+
+use askama::Template;
+use axum::Router;
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{GitLab, GitLabFields, ProjectRule};
+
+use super::frame::{GITLAB, Headline};
+use super::grant::{self, Groups, ROLES};
+use crate::components::{Command, Excerpt, Form, Question};
+use crate::error::{PageError, Result, optional};
+use crate::fields::Fields;
+use crate::format::counted;
+use crate::visit::Visit;
+
+const API: &str = "/api/v1/gitlab";
+
+pub fn routes() -> Router {
+    Router::new()
+        .route(GITLAB.path, get(show).post(set_url))
+        .route("/ui/settings/gitlab/delete", post(delete))
+        .route("/ui/settings/gitlab/rules", get(show).post(set_rule))
+        .route("/ui/settings/gitlab/rules/delete", post(delete_rule))
+}
+
+#[derive(Template)]
+#[template(path = "settings/gitlab.html")]
+struct GitLabPage<'a> {
+    headline: Headline,
+    instance: Option<GitLabFields>,
+    rows: Excerpt,
+    groups: Groups,
+    login: Command,
+    form: &'a Form,
+}
+
+async fn read(visit: &Visit) -> Result<GitLabFields> {
+    Ok(visit.api.get::<GitLab>(API).await?.settings)
+}
+
+async fn write(visit: &Visit, instance: &GitLabFields) -> Result<GitLab> {
+    visit.api.send(Method::PUT, API, instance).await
+}
+
+async fn show(visit: Visit) -> Result {
+    if !visit.is_admin() {
+        return GITLAB.denied(&visit, "Seeing and changing the GitLab instance");
+    }
+    page(&visit, Form::new(Fields::default())).await
+}
+
+async fn page(visit: &Visit, mut form: Form) -> Result {
+    let instance = optional(read(visit).await)?;
+    if let Some(instance) = instance.as_ref().filter(|_| !form.values.has("url")) {
+        form.values = form.values.with("url", &instance.url);
+    }
+    let groups = Groups::read(visit).await?;
+    let rules = instance.as_ref().map_or(0, |instance| instance.rules.len());
+    let login =
+        format!("echo \"$CI_JOB_TOKEN\" | docker login {} --username gitlab-ci-token --password-stdin", visit.host());
+    let page = GitLabPage {
+        headline: headline(instance.as_ref().map(|instance| instance.url.as_str()), rules as u64),
+        instance,
+        rows: Excerpt::page(GITLAB.path, &visit.query, "rules", rules),
+        groups,
+        login: Command::new(login),
+        form: &form,
+    };
+    GITLAB.form_page(visit, &form, &page)
+}
+
+fn headline(url: Option<&str>, rules: u64) -> Headline {
+    let host = url.map(|url| url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/'));
+    let text = match (host, rules) {
+        (None, _) => "Job tokens of GitLab are not accepted yet.".to_owned(),
+        (Some(host), 0) => format!("{host} has no rule, so its jobs are refused."),
+        (Some(host), _) => format!("Jobs of {host} are accepted by {}.", counted(rules, "rule")),
+    };
+    Headline::new(
+        text,
+        "A job signs in with its CI_JOB_TOKEN, and Roadstead asks GitLab for its project. No secret has to be stored.",
+    )
+}
+
+async fn set_url(visit: Visit) -> Result {
+    let rules = optional(read(&visit).await)?.map(|instance| instance.rules).unwrap_or_default();
+    match write(&visit, &GitLabFields { url: visit.form.text("url").to_owned(), rules }).await {
+        Ok(_) => visit.done(GITLAB.path, "The address of GitLab is saved."),
+        Err(error) => page(&visit, Form::refused(&visit.form, error)?).await,
+    }
+}
+
+async fn set_rule(visit: Visit) -> Result {
+    let (group_id, role) = grant::of_form(&visit)?;
+    let project = visit.form.text("project");
+    let rule = ProjectRule { project: project.to_owned(), group_id, role };
+    let mut instance = read(&visit).await?;
+    match instance.rules.iter_mut().find(|other| other.project == project) {
+        Some(other) => *other = rule,
+        None => instance.rules.push(rule),
+    }
+    let Err(mut error) = write(&visit, &instance).await else {
+        return visit.done(GITLAB.path, format!("The rule for {project} is saved."));
+    };
+    // The API names the rule by its number: `rule 3: project can't be blank`.
+    if let Some((_, reason)) = error.message.split_once(": project ") {
+        error = PageError::field("project", reason);
+    }
+    page(&visit, Form::refused(&visit.form, error)?).await
+}
+
+async fn delete_rule(visit: Visit) -> Result {
+    let mut instance = read(&visit).await?;
+    let project = visit.form.text("project");
+    let index = instance.rules.iter().position(|rule| rule.project == project).ok_or_else(PageError::not_found)?;
+    let question = Question {
+        title: "Delete the rule?".to_owned(),
+        consequence: format!("Jobs of {project} are then refused, unless another rule matches their project."),
+        keep: "Keep it",
+        back: GITLAB.path.to_owned(),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    instance.rules.remove(index);
+    write(&visit, &instance).await?;
+    visit.done(GITLAB.path, format!("The rule for {project} is deleted."))
+}
+
+async fn delete(visit: Visit) -> Result {
+    let GitLabFields { url, rules } = read(&visit).await?;
+    let question = Question {
+        title: "Stop accepting job tokens?".to_owned(),
+        consequence: match rules.len() as u64 {
+            0 => format!("{url} has no rule, so no pull depends on it."),
+            count => {
+                format!("Pulls with job tokens of {url} then fail. This also deletes its {}.", counted(count, "rule"))
+            }
+        },
+        keep: "Keep accepting them",
+        back: GITLAB.path.to_owned(),
+        typed: (!rules.is_empty()).then(|| "GitLab".to_owned()),
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(API).await?;
+    visit.done(GITLAB.path, format!("Job tokens of {url} are no longer accepted."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_headline_says_whether_jobs_are_accepted() {
+        for (url, rules, expected) in [
+            (None, 0, "Job tokens of GitLab are not accepted yet."),
+            (Some("https://gitlab.example/"), 0, "gitlab.example has no rule, so its jobs are refused."),
+            (Some("https://gitlab.example"), 2, "Jobs of gitlab.example are accepted by 2 rules."),
+        ] {
+            assert_eq!(headline(url, rules).text, expected);
+        }
+    }
+}

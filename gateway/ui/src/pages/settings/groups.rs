@@ -1,0 +1,135 @@
+//! The list of groups; creating and deleting one.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{Group, GroupFields, Token};
+
+use super::frame::{GROUPS, Headline};
+use super::grant::Groups;
+use crate::components::{Excerpt, Form, Question};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{self, counted};
+use crate::visit::Visit;
+
+const API: &str = "/api/v1/groups";
+
+pub fn routes() -> Router {
+    Router::new().route(GROUPS.path, get(show).post(create)).route("/ui/settings/groups/{id}/delete", post(delete))
+}
+
+#[derive(Template)]
+#[template(path = "settings/groups.html")]
+struct GroupsPage<'a> {
+    visit: &'a Visit,
+    headline: Headline,
+    groups: Vec<GroupRow<'a>>,
+    rows: Excerpt,
+    form: &'a Form,
+}
+
+struct GroupRow<'a> {
+    group: &'a Group,
+    contents: String,
+    /// Whether the visitor may see the settings of the group.
+    is_open: bool,
+    may_delete: bool,
+}
+
+async fn show(visit: Visit) -> Result {
+    list(&visit, &Form::default()).await
+}
+
+async fn list(visit: &Visit, form: &Form) -> Result {
+    let all = Groups::read(visit).await?;
+    let registries = visit.registries().await?;
+    let upstreams = visit.upstreams().await?;
+    let tokens: Vec<Token> =
+        if visit.is_admin() { visit.api.list("/api/v1/tokens", Fields::default()).await? } else { Vec::new() };
+    let rows = Excerpt::page(GROUPS.path, &visit.query, "groups", all.0.len());
+    let groups = rows.of(&all.0).iter().map(|group| {
+        let counts = [
+            (registries.iter().filter(|registry| registry.common.group_id == group.id).count(), "registry"),
+            (upstreams.iter().filter(|upstream| upstream.common.group_id == group.id).count(), "upstream"),
+            (tokens.iter().filter(|token| token.group_id == group.id).count(), "token"),
+        ];
+        let parts = counts.iter().filter(|(count, _)| *count > 0);
+        let parts: Vec<String> = parts.map(|(count, noun)| counted(*count as u64, noun)).collect();
+        let may_delete = visit.is_admin() && parts.is_empty() && !all.is_first(&group.id);
+        let is_open = visit.is_admin() || group.id == visit.caller.group_id;
+        GroupRow { group, contents: format::list(&parts), is_open, may_delete }
+    });
+    let groups = groups.collect();
+    let own = (!visit.is_admin()).then(|| all.path(&visit.caller.group_id));
+    GROUPS.form_page(visit, form, &GroupsPage { visit, headline: headline(&all.0, own), groups, rows, form })
+}
+
+/// `own` is the group of a visitor who is no admin.
+fn headline(groups: &[Group], own: Option<String>) -> Headline {
+    let purpose = "A group has its own registries, upstreams and tokens, and does not see those of the others.";
+    match (own, groups) {
+        (Some(own), _) => Headline::new(
+            format!("You belong to the group “{own}”."),
+            "Creating and deleting groups takes the role admin.",
+        ),
+        (None, [only]) => Headline::new(format!("Everything belongs to one group, “{}”.", only.path), purpose),
+        (None, _) => Headline::new(format!("{} share this cache.", counted(groups.len() as u64, "group")), purpose),
+    }
+}
+
+async fn create(visit: Visit) -> Result {
+    let fields = GroupFields { path: visit.form.text("path").to_owned() };
+    match visit.api.send::<Group>(Method::POST, API, &fields).await {
+        Ok(group) => visit.done(
+            GROUPS.path,
+            format!("The group “{}” is created. Its members need a token or a claim rule.", group.path),
+        ),
+        Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
+    }
+}
+
+async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+    if !visit.is_admin() {
+        return GROUPS.denied(&visit, "Deleting a group");
+    }
+    let path = format!("{API}/{id}");
+    let group: Group = visit.api.get(&path).await?;
+    let question = Question {
+        title: format!("Delete the group “{}”?", group.path),
+        consequence: "Its cleanup policy is deleted with it. A new group can have the same path, but gets another ID."
+            .to_owned(),
+        keep: "Keep it",
+        back: GROUPS.path.to_owned(),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&path).await.map_err(|error| match error.field.as_deref() {
+        Some("group") => PageError::new(error.status, format!("the group “{}” {}", group.path, error.message)),
+        _ => error,
+    })?;
+    visit.done(GROUPS.path, format!("The group “{}” is deleted.", group.path))
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_gateway::api::Time;
+
+    use super::*;
+
+    #[test]
+    fn only_an_admin_reads_how_many_groups_there_are() {
+        let group = Group { id: 1, path: "default".to_owned(), created_at: Time::default() };
+        for (count, own, expected) in [
+            (1, None, "Everything belongs to one group, “default”."),
+            (3, None, "3 groups share this cache."),
+            (3, Some("shop"), "You belong to the group “shop”."),
+        ] {
+            assert_eq!(headline(&vec![group.clone(); count], own.map(str::to_owned)).text, expected);
+        }
+    }
+}

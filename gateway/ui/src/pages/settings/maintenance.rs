@@ -1,0 +1,117 @@
+//! Signing keys and secret keys, and the buttons for work on the object store.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{Resealed, Secrets, SigningKey};
+use serde_json::json;
+
+use super::frame::{Headline, MAINTENANCE};
+use crate::components::{Excerpt, Question, Sign, State, Unavailable};
+use crate::error::Result;
+use crate::format::{self, counted};
+use crate::visit::Visit;
+
+const SIGNING_KEYS: &str = "/api/v1/signing_keys";
+
+pub fn routes() -> Router {
+    Router::new()
+        .route(MAINTENANCE.path, get(show))
+        .route("/ui/settings/maintenance/signing-keys", post(add_key))
+        .route("/ui/settings/maintenance/signing-keys/{id}/retire", post(retire_key))
+        .route("/ui/settings/maintenance/reseal", post(reseal))
+}
+
+#[derive(Template)]
+#[template(path = "settings/maintenance.html")]
+struct MaintenancePage<'a> {
+    visit: &'a Visit,
+    headline: Headline,
+    secrets: Secrets,
+    keys: Result<Vec<SigningKey>>,
+    rows: Excerpt,
+}
+
+async fn show(visit: Visit) -> Result {
+    if !visit.is_admin() {
+        return MAINTENANCE.denied(&visit, "Maintenance of the store and of the keys");
+    }
+    let secrets: Secrets = visit.api.get("/api/v1/secrets").await?;
+    let keys = visit.api.get::<Vec<SigningKey>>(SIGNING_KEYS).await;
+    let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
+    let rows = Excerpt::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
+    MAINTENANCE.page(&visit, &MaintenancePage { visit: &visit, headline: headline(&secrets), secrets, keys, rows })
+}
+
+fn under_other_keys(secrets: &Secrets) -> u64 {
+    secrets.sealed_under.iter().filter(|sealed| sealed.key != secrets.current_key).map(|sealed| sealed.count).sum()
+}
+
+fn headline(secrets: &Secrets) -> Headline {
+    let advice = "Encrypt them again before you remove that key from the key files.";
+    match under_other_keys(secrets) {
+        0 => Headline::new(
+            "Nothing is due: all secrets are encrypted with the current key.",
+            "The work on this page is for after an incident, or for replacing a key.",
+        ),
+        1 => Headline::new("1 secret is still encrypted with another key.", advice.replace("them", "it")),
+        count => Headline::new(format!("{} are still encrypted with another key.", counted(count, "secret")), advice),
+    }
+}
+
+async fn add_key(visit: Visit) -> Result {
+    let key: SigningKey = visit.api.send(Method::POST, SIGNING_KEYS, &json!({})).await?;
+    visit.done(MAINTENANCE.path, format!("Signing key {} is added, and signs from now on.", key.id))
+}
+
+async fn retire_key(visit: Visit, Path(id): Path<u64>) -> Result {
+    let question = Question {
+        title: format!("Retire signing key {id}?"),
+        consequence: "The tokens that it signed remain valid for up to five minutes. Clients then sign in again. \
+                      If it is the last active key, a new one replaces it."
+            .to_owned(),
+        keep: "Keep it",
+        back: MAINTENANCE.path.to_owned(),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{SIGNING_KEYS}/{id}")).await?;
+    visit.done(MAINTENANCE.path, format!("Signing key {id} is retired."))
+}
+
+async fn reseal(visit: Visit) -> Result {
+    let Resealed { resealed, left } = visit.api.send(Method::POST, "/api/v1/secrets/reseal", &json!({})).await?;
+    let next = match left {
+        0 => "Once every gateway has the new key first in its key file, the old key can be removed.".to_owned(),
+        _ => format!(
+            "{} could not be encrypted: the key is not in this gateway’s key file, or there was a change at the same time. \
+             Add the key, or try again.",
+            counted(left, "secret"),
+        ),
+    };
+    let done = if resealed > 0 { format!("Encrypted {} again. ", counted(resealed, "secret")) } else { String::new() };
+    visit.done(MAINTENANCE.path, done + &next)
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_gateway::api::SealedUnder;
+
+    use super::*;
+
+    #[test]
+    fn the_headline_counts_the_secrets_under_other_keys() {
+        for (sealed, expected) in [
+            (&[("new", 3)][..], "Nothing is due: all secrets are encrypted with the current key."),
+            (&[("new", 3), ("old", 1)], "1 secret is still encrypted with another key."),
+            (&[("old", 3), ("older", 1)], "4 secrets are still encrypted with another key."),
+        ] {
+            let sealed_under = sealed.iter().map(|&(key, count)| SealedUnder { key: key.to_owned(), count }).collect();
+            assert_eq!(headline(&Secrets { current_key: "new".to_owned(), sealed_under }).text, expected);
+        }
+    }
+}

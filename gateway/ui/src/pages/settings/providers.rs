@@ -1,0 +1,218 @@
+//! Identity providers: their list, and the page of one with its claim rules.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{ClaimRule, IdentityProvider, IdentityProviderFields, IdentityProviderKind};
+
+use super::frame::{Headline, PROVIDERS};
+use super::grant::Groups;
+use crate::components::{Excerpt, Form, Question, Sign, State};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::counted;
+use crate::visit::Visit;
+
+const API: &str = "/api/v1/identity_providers";
+const SUBJECT: &str = "Seeing and changing identity providers";
+const KINDS: &[(&str, &str)] = &[
+    ("gitlab", "GitLab CI"),
+    ("github", "GitHub Actions"),
+    ("kubernetes", "Kubernetes service accounts"),
+    ("generic", "Another OpenID Connect provider"),
+];
+
+pub fn routes() -> Router {
+    Router::new()
+        .route(PROVIDERS.path, get(show_all).post(create))
+        .route("/ui/settings/providers/{id}", get(show_one).post(change))
+        .route("/ui/settings/providers/{id}/delete", post(delete))
+}
+
+pub fn address(id: u64) -> String {
+    format!("{}/{id}", PROVIDERS.path)
+}
+
+pub async fn read(visit: &Visit, id: u64) -> Result<IdentityProvider> {
+    visit.api.get(&format!("{API}/{id}")).await
+}
+
+async fn read_rules(visit: &Visit) -> Result<Vec<ClaimRule>> {
+    visit.api.get("/api/v1/claim_rules").await
+}
+
+fn count_rules(rules: &[ClaimRule], provider: u64) -> u64 {
+    rules.iter().filter(|rule| rule.settings.provider_id == provider).count() as u64
+}
+
+#[derive(Template)]
+#[template(path = "settings/providers.html")]
+struct ProvidersPage<'a> {
+    headline: Headline,
+    providers: Vec<ProviderRow>,
+    rows: Excerpt,
+    form: &'a Form,
+}
+
+struct ProviderRow {
+    id: u64,
+    name: String,
+    issuer: String,
+    rules: u64,
+}
+
+#[derive(Template)]
+#[template(path = "settings/provider.html")]
+struct ProviderPage<'a> {
+    headline: Headline,
+    id: u64,
+    rules: Vec<ClaimRule>,
+    rows: Excerpt,
+    groups: Groups,
+    form: &'a Form,
+}
+
+async fn show_all(visit: Visit) -> Result {
+    if !visit.is_admin() {
+        return PROVIDERS.denied(&visit, SUBJECT);
+    }
+    list(&visit, &Form::new(Fields::default().with("audience", &visit.base_url))).await
+}
+
+async fn list(visit: &Visit, form: &Form) -> Result {
+    let rules = read_rules(visit).await?;
+    let providers: Vec<IdentityProvider> = visit.api.get(API).await?;
+    let row = |IdentityProvider { id, settings, .. }| ProviderRow {
+        id,
+        name: settings.name,
+        issuer: settings.issuer,
+        rules: count_rules(&rules, id),
+    };
+    let providers: Vec<ProviderRow> = providers.into_iter().map(row).collect();
+    let rows = Excerpt::page(PROVIDERS.path, &visit.query, "providers", providers.len());
+    PROVIDERS.form_page(visit, form, &ProvidersPage { headline: headline(&providers), providers, rows, form })
+}
+
+fn headline(providers: &[ProviderRow]) -> Headline {
+    let text = match (providers.iter().find(|provider| provider.rules == 0), providers) {
+        (Some(unused), _) => without_rules(&unused.name),
+        (None, []) => "No ID tokens are accepted yet.".to_owned(),
+        (None, [only]) => format!("ID tokens of “{}” are accepted.", only.name),
+        (None, _) => format!("ID tokens of {} are accepted.", counted(providers.len() as u64, "provider")),
+    };
+    Headline::new(
+        text,
+        "With an ID token (OpenID Connect), a CI job or a pod signs in without a stored secret. People can too, once the gateways have the setting [oidc].",
+    )
+}
+
+fn without_rules(name: &str) -> String {
+    format!("“{name}” has no claim rule, so its tokens are refused.")
+}
+
+async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
+    if !visit.is_admin() {
+        return PROVIDERS.denied(&visit, SUBJECT);
+    }
+    let provider = read(&visit, id).await?;
+    let IdentityProviderFields { name, kind, issuer, audience, jwks_url } = &provider.settings;
+    let values = Fields::default().with("name", name).with("kind", kind).with("issuer", issuer);
+    let values = values.with("audience", audience).with("jwks_url", jwks_url.as_deref().unwrap_or_default());
+    one(&visit, &provider, &Form::new(values)).await
+}
+
+async fn one(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result {
+    let IdentityProvider { id, settings, .. } = provider;
+    let mut rules = read_rules(visit).await?;
+    rules.retain(|rule| rule.settings.provider_id == *id);
+    let text = match rules.len() as u64 {
+        0 => without_rules(&settings.name),
+        count => format!("Tokens of “{}” are accepted by {}.", settings.name, counted(count, "claim rule")),
+    };
+    let detail = format!("A token must have the issuer {} and the audience {}.", settings.issuer, settings.audience);
+    let groups = Groups::read(visit).await?;
+    let rows = Excerpt::page(&address(*id), &visit.query, "rules", rules.len());
+    PROVIDERS.form_page(
+        visit,
+        form,
+        &ProviderPage { headline: Headline::new(text, detail), id: *id, rules, rows, groups, form },
+    )
+}
+
+async fn send(visit: &Visit, method: Method, path: &str) -> Result<IdentityProvider> {
+    let form = &visit.form;
+    let kind = IdentityProviderKind::ALL.iter().find(|kind| kind.name() == form.text("kind"));
+    let fields = IdentityProviderFields {
+        name: form.text("name").to_owned(),
+        kind: *kind.ok_or_else(|| PageError::field("kind", "is unknown"))?,
+        issuer: form.text("issuer").to_owned(),
+        audience: form.text("audience").to_owned(),
+        jwks_url: form.optional("jwks_url"),
+    };
+    visit.api.send(method, path, &fields).await
+}
+
+async fn create(visit: Visit) -> Result {
+    match send(&visit, Method::POST, API).await {
+        Ok(provider) => visit.done(&address(provider.id), format!("“{}” is added.", provider.settings.name)),
+        Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
+    }
+}
+
+async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
+    match send(&visit, Method::PUT, &format!("{API}/{id}")).await {
+        Ok(provider) => visit.done(&address(id), format!("“{}” is saved.", provider.settings.name)),
+        Err(error) => {
+            let form = Form::refused(&visit.form, error)?;
+            one(&visit, &read(&visit, id).await?, &form).await
+        }
+    }
+}
+
+async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+    let name = read(&visit, id).await?.settings.name;
+    let rules = count_rules(&read_rules(&visit).await?, id);
+    let question = Question {
+        title: format!("Delete “{name}”?"),
+        consequence: match rules {
+            0 => "It has no claim rule, so no pull depends on it.".to_owned(),
+            _ => format!(
+                "This also deletes its {}. Its tokens are then refused, and pulls with them fail.",
+                counted(rules, "claim rule")
+            ),
+        },
+        keep: "Keep it",
+        back: address(id),
+        typed: (rules > 0).then(|| name.clone()),
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{API}/{id}")).await?;
+    visit.done(PROVIDERS.path, format!("“{name}” is deleted."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provider_without_rules_comes_first() {
+        let row = |rules: &u64| ProviderRow { id: 1, name: "GitHub".to_owned(), issuer: String::new(), rules: *rules };
+        for (rules, expected) in [
+            (&[][..], "No ID tokens are accepted yet."),
+            (&[2], "ID tokens of “GitHub” are accepted."),
+            (&[2, 1], "ID tokens of 2 providers are accepted."),
+            (&[2, 0], "“GitHub” has no claim rule, so its tokens are refused."),
+        ] {
+            assert_eq!(headline(&rules.iter().map(row).collect::<Vec<_>>()).text, expected);
+        }
+    }
+
+    #[test]
+    fn the_form_offers_every_kind() {
+        assert!(IdentityProviderKind::ALL.iter().all(|kind| KINDS.iter().any(|(name, _)| *name == kind.name())));
+    }
+}

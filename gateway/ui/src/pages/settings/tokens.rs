@@ -1,0 +1,241 @@
+//! The list of tokens; creating, revoking and replacing one. A value is shown once, in the answer to the form that creates it.
+
+use askama::Template;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use http::Method;
+use http::header::SET_COOKIE;
+use roadstead_gateway::Backend;
+use roadstead_gateway::api::{LoginToken, NewToken, Token, TokenFields};
+use roadstead_proto::domain::principal::ADMIN_TOKEN_NAME;
+use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::time::Timestamp;
+use serde_json::json;
+
+use super::frame::{Headline, TOKENS};
+use super::grant::{self, Groups, ROLES};
+use crate::components::{Command, Excerpt, Form, Question, Sign, State};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{DAY, counted, timestamp};
+use crate::sealed_cookie::SESSION;
+use crate::visit::Visit;
+
+const API: &str = "/api/v1/tokens";
+const DAYS_DEFAULT: u32 = 90;
+const WARNING_DAYS: u32 = 14;
+
+pub fn routes() -> Router {
+    Router::new()
+        .route(TOKENS.path, get(show).post(create))
+        .route("/ui/settings/tokens/{id}/revoke", post(revoke))
+        .route("/ui/settings/tokens/admin", post(replace_admin))
+        .route("/ui/settings/tokens/login", post(create_login))
+}
+
+#[derive(Template)]
+#[template(path = "settings/tokens.html")]
+struct TokensPage<'a> {
+    visit: &'a Visit,
+    headline: Headline,
+    tokens: Vec<Token>,
+    rows: Excerpt,
+    groups: Groups,
+    form: &'a Form,
+}
+
+impl TokensPage<'_> {
+    fn expiry(&self, token: &Token) -> State {
+        let Some(end) = &token.expires_at else { return State::new(Sign::Well, "never") };
+        let clock = &self.visit.clock;
+        match timestamp(end) {
+            at if at <= clock.now => State::new(Sign::No, "expired"),
+            _ if expires_soon(token, clock.now) => State::new(Sign::Warn, clock.text(end)),
+            _ => State::new(Sign::Well, clock.text(end)),
+        }
+    }
+
+    fn is_own(&self, token: &Token) -> bool {
+        self.visit.caller.token_id == Some(token.id)
+    }
+}
+
+#[derive(Template)]
+#[template(path = "settings/own_token.html")]
+struct OwnTokenPage<'a> {
+    visit: &'a Visit,
+    group: String,
+}
+
+#[derive(Template)]
+#[template(path = "settings/token_value.html")]
+struct TokenValuePage {
+    headline: Headline,
+    value: Command,
+    login: Command,
+    /// For a token from the first steps.
+    pull: Option<Command>,
+}
+
+async fn show(visit: Visit) -> Result {
+    if !visit.is_admin() {
+        let group = Groups::read(&visit).await?.path(&visit.caller.group_id);
+        return TOKENS.page(&visit, &OwnTokenPage { visit: &visit, group });
+    }
+    let values = Fields::default().with("days", DAYS_DEFAULT).with("group_id", visit.query.text("group"));
+    list(&visit, &Form::new(values)).await
+}
+
+async fn list(visit: &Visit, form: &Form) -> Result {
+    let mut tokens: Vec<Token> =
+        visit.api.list(API, Fields::default().with("group_id", visit.query.text("group"))).await?;
+    let now = visit.clock.now;
+    tokens.sort_by_cached_key(|token| (!expires_soon(token, now), token.name.clone()));
+    let groups = Groups::read(visit).await?;
+    let rows = Excerpt::page(TOKENS.path, &visit.query, "tokens", tokens.len());
+    TOKENS.form_page(visit, form, &TokensPage { visit, headline: headline(&tokens, now), tokens, rows, groups, form })
+}
+
+fn expires_soon(token: &Token, now: Timestamp) -> bool {
+    token.expires_at.as_ref().map(timestamp).is_some_and(|end| now < end && end <= now.after(DAY * WARNING_DAYS))
+}
+
+fn headline(tokens: &[Token], now: Timestamp) -> Headline {
+    let valid = tokens.iter().filter(|token| token.expires_at.as_ref().is_none_or(|end| now < timestamp(end)));
+    let expiring: Vec<&Token> = tokens.iter().filter(|token| expires_soon(token, now)).collect();
+    let text = match (&expiring[..], valid.count() as u64) {
+        ([token], _) => format!("The token “{}” expires within {WARNING_DAYS} days.", token.name),
+        ([_, ..], _) => format!("{} expire within {WARNING_DAYS} days.", counted(expiring.len() as u64, "token")),
+        ([], 0) => "No token is valid.".to_owned(),
+        ([], 1) => "1 token is valid.".to_owned(),
+        ([], valid) => format!("{} are valid.", counted(valid, "token")),
+    };
+    Headline::new(text, "A token is the password for docker login, for the API and for these pages.")
+}
+
+fn value_page(visit: &Visit, headline: Headline, value: &str) -> Result {
+    let login = Command::new(format!("echo {value} | docker login {} --username ci --password-stdin", visit.host()));
+    let pull = visit.form.parsed::<u64>("first_pull_from").map(|registry| {
+        Command::new(format!(
+            "docker pull {}/virtual_registries/container/{registry}/library/alpine:3.20",
+            visit.host()
+        ))
+    });
+    TOKENS.page(visit, &TokenValuePage { headline, value: Command::new(value), login, pull })
+}
+
+async fn create(visit: Visit) -> Result {
+    let NewToken { common: token, token: value } = match send(&visit).await {
+        Ok(created) => created,
+        Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
+    };
+    let end = token.expires_at.map_or("never expires".to_owned(), |end| {
+        format!("expires on {}", visit.clock.format(timestamp(&end), "%-d %B %Y"))
+    });
+    let detail = format!("It has the role {}, and {end}. Its value is not shown again.", token.role);
+    value_page(&visit, Headline::new(format!("The token “{}” is ready. Copy it now.", token.name), detail), &value)
+}
+
+async fn send(visit: &Visit) -> Result<NewToken> {
+    let (group_id, role) = grant::of_form(visit)?;
+    let days = visit.form.parsed::<u16>("days").filter(|days| *days > 0);
+    if days.is_none() && visit.form.has("days") {
+        return Err(PageError::field("days", "must be 1 to 65,535, or empty"));
+    }
+    let fields = TokenFields {
+        name: visit.form.text("name").to_owned(),
+        group_id,
+        role,
+        expires_at: None,
+        expires_in_seconds: days.map(|days| i64::from(days) * 86_400),
+        token: None,
+    };
+    visit.api.send(Method::POST, API, &fields).await
+}
+
+async fn create_login(visit: Visit) -> Result {
+    let login: LoginToken = visit.api.send(Method::POST, "/api/v1/login_tokens", &json!({})).await?;
+    let text = format!("This password is valid until {}.", visit.clock.format(timestamp(&login.expires_at), "%H:%M"));
+    value_page(&visit, Headline::new(text, "It pulls what you may pull, and changes nothing."), &login.token)
+}
+
+async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
+    let path = format!("{API}/{id}");
+    let token: Token = visit.api.get(&path).await?;
+    let is_own = visit.caller.token_id == Some(id);
+    let last_use = match &token.last_used_at {
+        _ if is_own => "You are signed in with it, and need another token to sign in again.".to_owned(),
+        Some(at) => format!("It was last used on {}.", visit.clock.format(timestamp(at), "%-d %B %Y at %H:%M")),
+        None => "It was never used.".to_owned(),
+    };
+    let question = Question {
+        title: format!("Revoke “{}”?", token.name),
+        consequence: format!("{last_use} Pulls and API calls with it fail from now on. It cannot be restored."),
+        keep: "Keep it",
+        back: TOKENS.path.to_owned(),
+        typed: Some(token.name.clone()),
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&path).await?;
+    visit.done(TOKENS.path, format!("The token “{}” is revoked.", token.name))
+}
+
+async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> Result {
+    if !visit.is_admin() {
+        return TOKENS.denied(&visit, "Replacing the admin token");
+    }
+    let question = Question {
+        title: "Replace the admin token?".to_owned(),
+        consequence: "The present one is never accepted again, so scripts and clients that use it need the new one. \
+                      The next page shows it once. You stay signed in."
+            .to_owned(),
+        keep: "Keep it",
+        back: TOKENS.path.to_owned(),
+        typed: Some(ADMIN_TOKEN_NAME.to_owned()),
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    let new: NewToken = visit.api.send(Method::POST, "/api/v1/admin_token", &json!({})).await?;
+    // The session's token may be invalid from here on, so the API is not called again.
+    let detail = "Its value is not shown again. Write it to the file or the secret that holds the previous one: Roadstead does not change those.";
+    let mut page = value_page(&visit, Headline::new("The admin token is replaced. Copy it now.", detail), &new.token)?;
+    let caller = &visit.caller;
+    if caller.token_id.is_some() && caller.name == new.common.name && caller.group_id == new.common.group_id {
+        page.headers_mut().append(SET_COOKIE, SESSION.set(&backend.keyring, &visit, &Secret::new(new.token))?);
+    }
+    Ok(page)
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_gateway::api::{Role, Time};
+
+    use super::*;
+
+    #[test]
+    fn the_headline_names_what_expires_soon() {
+        let day = |number: u32| Timestamp(0).after(DAY * number);
+        let token = |end: &Option<u32>| Token {
+            id: 1,
+            name: "ci".to_owned(),
+            group_id: 1,
+            role: Role::Reader,
+            created_at: Time::default(),
+            expires_at: end.map(|end| day(end).into()),
+            last_used_at: None,
+        };
+        for (ends, expected) in [
+            (&[Some(100)][..], "No token is valid."),
+            (&[None, Some(99)], "1 token is valid."),
+            (&[None, Some(115)], "2 tokens are valid."),
+            (&[None, Some(114)], "The token “ci” expires within 14 days."),
+            (&[Some(101), Some(114)], "2 tokens expire within 14 days."),
+        ] {
+            assert_eq!(headline(&ends.iter().map(token).collect::<Vec<_>>(), day(100)).text, expected);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! A new upstream for a registry, or one that exists. An admin can add one of another group.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use http::Method;
+use roadstead_gateway::api::{FullRegistry, LinkFields, SharedLinkFields};
+use serde::de::IgnoredAny;
+
+use super::connection_test::TestResult;
+use super::settings;
+use crate::components::Form;
+use crate::error::{PageError, Result};
+use crate::visit::Visit;
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/registries/{id}/add", get(show).post(submit))
+        .route("/ui/registries/{id}/share", post(share))
+}
+
+#[derive(Template)]
+#[template(path = "upstreams/add.html")]
+struct AddUpstream<'a> {
+    registry: &'a FullRegistry,
+    headline: String,
+    form: Form,
+    test: TestResult,
+    /// Upstreams that the registry could use, with their labels.
+    existing: Vec<(u64, String)>,
+    /// Whether adding one of them would let clients without a token pull from another group.
+    opens_shared: bool,
+}
+
+async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    render(&visit, &visit.registry(id).await?, Form::new(settings::defaults()), TestResult::default()).await
+}
+
+async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestResult) -> Result {
+    visit.check_may_change(registry.common.group_id)?;
+    let mut upstreams = visit.upstreams().await?;
+    upstreams.retain(|upstream| {
+        let is_used = registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.common.id);
+        !is_used && visit.may_change(upstream.common.group_id)
+    });
+    let groups = visit.groups().await?;
+    let other_group = |id: u64| groups.iter().find(|group| group.id == id && id != registry.common.group_id);
+    let existing = upstreams.iter().map(|upstream| {
+        let owner = other_group(upstream.common.group_id).map(|group| format!(", of the group {}", group.path));
+        (upstream.common.id, format!("{} ({}{})", upstream.common.name, upstream.common.url, owner.unwrap_or_default()))
+    });
+    let page = AddUpstream {
+        registry,
+        headline: test
+            .headline(form.values.text("name"))
+            .unwrap_or_else(|| "Where do the images come from?".to_owned()),
+        existing: existing.collect(),
+        opens_shared: registry.anonymous_pull
+            && upstreams.iter().any(|upstream| other_group(upstream.common.group_id).is_some()),
+        form,
+        test,
+    };
+    visit.page("New upstream", &page)
+}
+
+async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.registry(id).await?;
+    let form = &visit.form;
+    if form.text("action") != "force" {
+        let path = format!("/api/v4/groups/{}/-/virtual_registries/container/upstreams/test", registry.common.group_id);
+        let test = TestResult::run(&visit, &path, &settings::connection(form, None)).await?;
+        if visit.is_partial() {
+            return test.update(form.text("name"));
+        }
+        if form.text("action") == "test" || !test.has_passed() {
+            return render(&visit, &registry, test.form(form), test).await;
+        }
+    }
+    let created = match settings::fields(form, None) {
+        Ok(fields) => {
+            visit.api.send::<IgnoredAny>(Method::POST, &format!("/api/v1/registries/{id}/upstreams"), &fields).await
+        }
+        Err(error) => Err(error),
+    };
+    match created {
+        Ok(_) => visit
+            .done(&format!("/ui/registries/{id}"), format!("“{}” was added, and is asked last.", form.text("name"))),
+        Err(error) => render(&visit, &registry, Form::refused(form, error)?, TestResult::default()).await,
+    }
+}
+
+async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
+    let upstream_id = visit.form.parsed("upstream_id").ok_or_else(PageError::not_found)?;
+    let fields = SharedLinkFields {
+        common: LinkFields { registry_id, upstream_id },
+        open_shared_upstreams: visit.form.parsed("open_shared_upstreams"),
+    };
+    let _: IgnoredAny = visit.api.send(Method::POST, "/api/v1/registry_upstreams", &fields).await?;
+    visit.done(&format!("/ui/registries/{registry_id}"), "The upstream was added, and is asked last.")
+}

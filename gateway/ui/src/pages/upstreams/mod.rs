@@ -1,0 +1,138 @@
+//! An upstream: whether its connection works, and its settings.
+//!
+//! | file | what it decides or holds |
+//! |---|---|
+//! | `mod.rs` | the list of upstreams and the page of one; when saving needs a test |
+//! | `add` | a new upstream for a registry, or one that exists |
+//! | `settings` | the form's values from an upstream, and the fields of the API from the form (pure) |
+//! | `connection_test` | runs the test, and tells its result in steps |
+//! | `rules` | adds and deletes rules |
+//! | `remove` | removes an upstream from a registry, purges its cache, deletes it |
+
+mod add;
+mod connection_test;
+mod remove;
+mod rules;
+mod settings;
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use http::Method;
+use roadstead_gateway::api::{FullRegistry, FullUpstream};
+use serde::de::IgnoredAny;
+
+use self::connection_test::TestResult;
+pub use self::rules::RuleText;
+use super::upstream_health::UpstreamHealth;
+use crate::api::V4;
+use crate::components::{Excerpt, Form, Prose};
+use crate::error::{PageError, Result};
+use crate::format;
+use crate::visit::Visit;
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/upstreams", get(list))
+        .route("/ui/upstreams/{id}", get(show).post(submit))
+        .merge(add::routes())
+        .merge(rules::routes())
+        .merge(remove::routes())
+}
+
+fn address(id: u64) -> String {
+    format!("/ui/upstreams/{id}")
+}
+
+#[derive(Template)]
+#[template(path = "upstreams/list.html")]
+struct UpstreamList {
+    total: usize,
+    failing: usize,
+    rows: Excerpt,
+    upstreams: Vec<UpstreamHealth>,
+}
+
+async fn list(visit: Visit) -> Result {
+    let mut all = visit.upstreams().await?;
+    all.sort_by_key(|upstream| upstream.failure.is_none());
+    let total = all.len();
+    let failing = all.iter().filter(|upstream| upstream.failure.is_some()).count();
+    let rows = Excerpt::page("/ui/upstreams", &visit.query, "page", total);
+    let shown = rows.of(&all).to_vec();
+    visit.page("Upstreams", &UpstreamList { total, failing, rows, upstreams: UpstreamHealth::of(&visit, shown).await })
+}
+
+#[derive(Template)]
+#[template(path = "upstreams/page.html")]
+struct UpstreamPage<'a> {
+    upstream: &'a FullUpstream,
+    /// The registries that use it, and whether the visitor may change each.
+    registries: Vec<(FullRegistry, bool)>,
+    may_change: bool,
+    headline: String,
+    remark: String,
+    form: Form,
+    test: TestResult,
+}
+
+async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let upstream = visit.upstream(id).await?;
+    let mut form = Form::new(settings::values(&upstream));
+    if upstream.failure.as_ref().is_some_and(|failure| failure.refuses_credentials) {
+        form.error = Some(PageError::field("password", "the upstream refuses the stored one"));
+    }
+    render(&visit, &upstream, form, TestResult::default()).await
+}
+
+async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestResult) -> Result {
+    let name = &upstream.common.name;
+    let may_change = visit.may_change(upstream.common.group_id);
+    let (headline, remark) = match (test.headline(name), &upstream.failure) {
+        (Some(headline), _) => (headline, "Nothing was saved.".to_owned()),
+        (None, Some(failure)) if failure.refuses_credentials => (
+            format!("“{name}” refuses our password."),
+            format!("It last did at {}. With a new one, pulls work again at once.", visit.clock.text(&failure.at)),
+        ),
+        (None, Some(failure)) => (
+            format!("The last request to “{name}” failed at {}.", visit.clock.text(&failure.at)),
+            failure.cause.clone(),
+        ),
+        (None, None) => {
+            (format!("“{name}” has no known problem."), "Changes apply at once, at all gateways.".to_owned())
+        }
+    };
+    let used_by = |registry: FullRegistry| {
+        let may_change = visit.may_change(registry.common.group_id);
+        let is_used = registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.common.id);
+        is_used.then_some((registry, may_change))
+    };
+    let registries = visit.registries().await?.into_iter().filter_map(used_by).collect();
+    visit.page(name, &UpstreamPage { upstream, registries, may_change, headline, remark, form, test })
+}
+
+/// Tests the connection, or saves. A changed connection is tested first, unless the visitor has seen that test fail.
+async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
+    let upstream = visit.upstream(id).await?;
+    let form = &visit.form;
+    let connection = settings::connection(form, Some(&upstream));
+    let action = form.text("action");
+    if action == "test" || visit.is_partial() || (action == "save" && connection != Default::default()) {
+        let test = TestResult::run(&visit, &format!("{V4}/upstreams/{id}/test"), &connection).await?;
+        if visit.is_partial() {
+            return test.update(form.text("name"));
+        }
+        if action == "test" || !test.has_passed() {
+            return render(&visit, &upstream, test.form(form), test).await;
+        }
+    }
+    let saved = match settings::fields(form, Some(&upstream)) {
+        Ok(fields) => visit.api.send::<IgnoredAny>(Method::PATCH, &format!("/api/v1/upstreams/{id}"), &fields).await,
+        Err(error) => Err(error),
+    };
+    match saved {
+        Ok(_) => visit.done(&address(id), format!("“{}” was saved.", form.text("name"))),
+        Err(error) => render(&visit, &upstream, Form::refused(form, error)?, TestResult::default()).await,
+    }
+}

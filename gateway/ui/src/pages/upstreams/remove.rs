@@ -1,0 +1,81 @@
+//! Removes an upstream from a registry, purges its cache, or deletes it.
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::post;
+use roadstead_gateway::api::Storage;
+
+use super::address;
+use crate::api::V4;
+use crate::components::Question;
+use crate::error::{PageError, Result};
+use crate::format;
+use crate::visit::Visit;
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/upstreams/{id}/remove", post(remove))
+        .route("/ui/upstreams/{id}/purge", post(purge))
+        .route("/ui/upstreams/{id}/delete", post(delete))
+}
+
+async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
+    let name = visit.upstream(id).await?.common.name;
+    let registry = visit.registry(visit.form.parsed("registry").ok_or_else(PageError::not_found)?).await?;
+    visit.check_may_change(registry.common.group_id)?;
+    let link =
+        registry.registry_upstreams.iter().find(|link| link.upstream_id == id).ok_or_else(PageError::not_found)?;
+    let question = Question {
+        title: format!("Remove “{name}” from “{}”?", registry.common.name),
+        consequence: "Images that only it has can no longer be pulled from this registry. Its settings and its cache stay, so it \
+                      can be added again."
+            .to_owned(),
+        keep: "Keep it",
+        back: address(id),
+        typed: Some(name.clone()),
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{V4}/registry_upstreams/{}", link.id)).await?;
+    visit.done(&format!("/ui/registries/{}", registry.common.id), format!("“{name}” was removed."))
+}
+
+async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
+    let upstream = visit.upstream(id).await?.common;
+    visit.check_may_change(upstream.group_id)?;
+    let storage = visit.api.get::<Storage>(&format!("/api/v1/storage?group_id={}", upstream.group_id)).await;
+    let used = storage.ok().and_then(|storage| storage.uses.into_iter().find(|used| used.upstream_id == Some(id)));
+    let freed =
+        used.map(|used| format!("This frees {}. ", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
+    let question = Question {
+        title: format!("Purge the images of “{}”?", upstream.name),
+        consequence: format!("{}The next pulls download them again.", freed.unwrap_or_default()),
+        keep: "Keep them",
+        back: address(id),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{V4}/upstreams/{id}/cache")).await?;
+    visit.done(&address(id), format!("The images of “{}” were purged.", upstream.name))
+}
+
+async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+    let upstream = visit.upstream(id).await?.common;
+    visit.check_may_change(upstream.group_id)?;
+    let question = Question {
+        title: format!("Delete “{}”?", upstream.name),
+        consequence: "Its password, its rules and its cached images are deleted. No registry can deliver images that only it has."
+            .to_owned(),
+        keep: "Keep it",
+        back: address(id),
+        typed: Some(upstream.name.clone()),
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    visit.api.delete(&format!("{V4}/upstreams/{id}")).await?;
+    visit.done("/ui/upstreams", format!("“{}” was deleted.", upstream.name))
+}

@@ -1,0 +1,120 @@
+//! Adds and deletes the rules of an upstream.
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::post;
+use http::Method;
+use roadstead_gateway::api::{Effect, FullUpstream, Rule, RuleList, RuleTrial};
+use roadstead_proto::domain::rule as domain;
+use serde::de::IgnoredAny;
+
+use super::address;
+use crate::components::{ImageName, Question};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{counted, sentence};
+use crate::visit::Visit;
+
+pub fn routes() -> Router {
+    Router::new().route("/ui/upstreams/{id}/rules", post(add)).route("/ui/upstreams/{id}/rules/delete", post(delete))
+}
+
+/// The columns of a rule in a table.
+pub struct RuleText {
+    pub effect: &'static str,
+    pub image: ImageName,
+    pub message: String,
+}
+
+impl RuleText {
+    pub fn of(rule: &Rule) -> Self {
+        let tag = rule.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
+        let message =
+            [rule.reason.as_deref().map(sentence), rule.instead.as_ref().map(|image| format!("Use {image}."))];
+        Self {
+            effect: if rule.effect == Effect::Deny { "Deny" } else { "Allow" },
+            image: ImageName::new(format!("{}{tag}", rule.image)),
+            message: message
+                .into_iter()
+                .flatten()
+                .reduce(|first, second| format!("{first} {second}"))
+                .unwrap_or_else(|| "–".to_owned()),
+        }
+    }
+}
+
+async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
+    let upstream = visit.upstream(id).await?;
+    visit.check_may_change(upstream.common.group_id)?;
+    let form = &visit.form;
+    // The confirmation shows that a name alone is denied.
+    let text = if form.text("rule").contains(' ') {
+        form.text("rule").to_owned()
+    } else {
+        format!("deny {}", form.text("rule"))
+    };
+    let parsed: domain::Rule = text.parse().map_err(|error| PageError::field("rule", error))?;
+    let rule = Rule {
+        instead: form.optional("instead"),
+        reason: form.optional("message").map(|text| text.replace("\r\n", " ")),
+        ..Rule::from(&parsed)
+    };
+    let question = Question {
+        title: format!("Add the rule “{rule}”?"),
+        consequence: consequence(&visit, &upstream, &rule).await,
+        keep: "Add no rule",
+        back: address(id),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    let notice = format!("The rule “{rule}” applies now.");
+    let mut rules = without(upstream.rules, &rule.to_string());
+    rules.push(rule);
+    save(&visit, id, rules, notice).await
+}
+
+async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> String {
+    let id = upstream.common.id;
+    let target =
+        Fields::default().with("rule", rule).with("days", 7).link(&format!("/api/v1/upstreams/{id}/rules/trial"));
+    let past = match visit.api.get::<RuleTrial>(&target).await {
+        Ok(trial) if trial.pulls == 0 => "It would have refused no pull of the last 7 days. ".to_owned(),
+        Ok(trial) => format!("It would have refused {} in the last 7 days. ", counted(trial.pulls, "pull")),
+        Err(_) => String::new(),
+    };
+    let is_first_allow =
+        rule.effect == Effect::Allow && upstream.rules.iter().all(|other| other.effect == Effect::Deny);
+    let others = if is_first_allow { " Images that no rule allows are refused then." } else { "" };
+    format!("{past}It applies to “{}” at once, also to cached images.{others}", upstream.common.name)
+}
+
+async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+    let upstream = visit.upstream(id).await?;
+    visit.check_may_change(upstream.common.group_id)?;
+    let rule = visit.form.text("rule");
+    let question = Question {
+        title: format!("Delete the rule “{rule}”?"),
+        consequence: format!("The other rules of “{}” then decide about these images.", upstream.common.name),
+        keep: "Keep it",
+        back: address(id),
+        typed: None,
+    };
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+    save(&visit, id, without(upstream.rules, rule), format!("The rule “{rule}” was deleted.")).await
+}
+
+/// Rules are named by their text, because their positions may have changed since the page was shown.
+fn without(mut rules: Vec<Rule>, text: &str) -> Vec<Rule> {
+    rules.retain(|rule| rule.to_string() != text);
+    rules
+}
+
+async fn save(visit: &Visit, id: u64, rules: Vec<Rule>, notice: String) -> Result {
+    let _: IgnoredAny =
+        visit.api.send(Method::PUT, &format!("/api/v1/upstreams/{id}/rules"), &RuleList { rules }).await?;
+    visit.done(&address(id), notice)
+}

@@ -1,0 +1,105 @@
+//! The form's values from an upstream, and the fields of the API from the form (pure).
+
+use roadstead_gateway::api::{ConnectionFields, FullUpstream, FullUpstreamFields, OnError, OnNotFound, UpstreamFields};
+use roadstead_proto::domain::limits;
+use roadstead_proto::domain::secret::Secret;
+
+use crate::components::Form;
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{self, DAY, HOUR};
+
+pub const ON_ERROR: &[(&str, &str)] = &[
+    ("stop", "The pull fails – safe: another upstream could have a different image of the same name"),
+    ("next", "Ask the next upstream – only for mirrors with the same images"),
+];
+pub const ON_NOT_FOUND: &[(&str, &str)] = &[
+    ("stale", "Serve it for 24 more hours – jobs keep running"),
+    ("gone", "Stop serving it – deletions apply at once"),
+];
+
+/// The fields that are folded away.
+pub const MORE_SETTINGS: &[&str] = &["description", "stale_if_error_seconds", "stands_for", "ca", "counterparts"];
+
+pub fn defaults() -> Fields {
+    Fields::default()
+        .with("validity_seconds", limits::TAG_VALIDITY_DEFAULT.as_secs())
+        .with("stale_if_error_seconds", limits::STALE_IF_ERROR_DEFAULT.as_secs())
+}
+
+pub fn values(upstream: &FullUpstream) -> Fields {
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
+    Fields::default()
+        .with("name", &upstream.common.name)
+        .with("url", &upstream.common.url)
+        .with("username", text(&upstream.common.username))
+        .with("description", text(&upstream.common.description))
+        .with("validity_seconds", upstream.validity_seconds)
+        .with("stale_if_error_seconds", upstream.stale_if_error_seconds)
+        .with("owns", upstream.owns.join(", "))
+        .with("on_error", upstream.on_error)
+        .with("on_not_found", upstream.on_not_found)
+        .with("stands_for", text(&upstream.stands_for))
+        .with("ca", text(&upstream.ca))
+        .with("hardened", upstream.hardened)
+        .with("counterparts", upstream.counterparts.join("\n"))
+}
+
+pub fn password_hint(is_stored: bool) -> &'static str {
+    if is_stored {
+        "Empty: the stored one stays, unless the address changes."
+    } else {
+        "Stored encrypted and never shown again."
+    }
+}
+
+/// The usual durations, and the one that the form has.
+pub fn durations(form: &Form, name: &str, zero: &str) -> Vec<(u64, String)> {
+    let mut seconds: Vec<u64> = [HOUR, DAY, 7 * DAY, 30 * DAY].iter().map(|span| span.as_secs()).collect();
+    seconds.extend(form.values.parsed::<u64>(name).filter(|own| *own > 0));
+    seconds.extend([60, 300]);
+    seconds.sort_unstable();
+    seconds.dedup();
+    seconds.into_iter().map(|seconds| (seconds, format::span(seconds))).chain([(0, zero.to_owned())]).collect()
+}
+
+/// What differs from the stored connection. An empty password keeps the stored one, and an empty user name removes both.
+pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFields {
+    let url = match form.text("url") {
+        url if url.is_empty() || url.contains("://") => url.to_owned(),
+        host => format!("https://{host}"),
+    };
+    let url = Some(url).filter(|url| stored.is_none_or(|stored| stored.common.url != *url));
+    let username = form.optional("username");
+    let stored_username = stored.and_then(|stored| stored.common.username.clone());
+    // Stored credentials are not sent to a new address, so both parts are needed then.
+    let keeps_password = !form.has("password") && url.is_none() && username.is_some() && stored_username.is_some();
+    if !form.has("password") && url.is_none() && username == stored_username {
+        return ConnectionFields::default();
+    }
+    let password = (!keeps_password).then(|| Secret::new(form.text("password")));
+    ConnectionFields { url, username: Some(username.unwrap_or_default()), password }
+}
+
+pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<FullUpstreamFields> {
+    let text = |name| Some(form.text(name).to_owned());
+    let seconds = |name| form.parsed(name).map(Some).ok_or_else(|| PageError::field(name, "is not a number"));
+    Ok(FullUpstreamFields {
+        common: UpstreamFields {
+            connection: connection(form, stored),
+            name: text("name"),
+            description: text("description"),
+            cache_validity_hours: None,
+        },
+        validity_seconds: seconds("validity_seconds")?,
+        stale_if_error_seconds: seconds("stale_if_error_seconds")?,
+        on_not_found: OnNotFound::ALL.iter().copied().find(|value| value.name() == form.text("on_not_found")),
+        on_error: OnError::ALL.iter().copied().find(|value| value.name() == form.text("on_error")),
+        rules: None,
+        owns: Some(form.words("owns")),
+        ca: text("ca"),
+        stands_for: text("stands_for"),
+        hardened: Some(form.has("hardened")),
+        counterparts: Some(form.lines("counterparts")),
+    })
+}

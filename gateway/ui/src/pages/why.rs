@@ -1,0 +1,185 @@
+//! Why a pull failed: its story, found from what the client printed.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use roadstead_gateway::api::{Cause, CauseCount, Step, Story, Why};
+
+use crate::components::{Form, ImageName, Prose, Sign};
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::format;
+use crate::visit::Visit;
+
+/// Clients print the cause last, after their progress.
+const TEXT_CHARACTERS_MAX: usize = 2000;
+
+pub fn routes() -> Router {
+    Router::new().route("/ui/why", get(by_text).post(by_text)).route("/ui/why/{request}", get(by_request))
+}
+
+#[derive(Template)]
+#[template(path = "why.html")]
+struct WhyPage<'a> {
+    visit: &'a Visit,
+    headline: String,
+    advice: String,
+    action: Option<(&'static str, String)>,
+    /// The story that answers the question.
+    story: Option<&'a Story>,
+    /// How many requests have failed for the same cause.
+    alike: Option<&'a CauseCount>,
+    others: &'a [Story],
+    /// Why the story may be the wrong one.
+    doubt: Option<&'static str>,
+    form: Form,
+}
+
+/// The form is posted, because a pasted log may be too long for an address, or contain a secret.
+async fn by_text(visit: Visit) -> Result {
+    let text = visit.form.optional("text").unwrap_or_else(|| visit.query.text("q").to_owned());
+    explain(&visit, &text).await
+}
+
+async fn by_request(visit: Visit, Path(request): Path<String>) -> Result {
+    explain(&visit, &request).await
+}
+
+pub async fn explain(visit: &Visit, text: &str) -> Result {
+    let text: String = text.chars().skip(text.chars().count().saturating_sub(TEXT_CHARACTERS_MAX)).collect();
+    let query = Fields::default().with("text", &text).with("cause", visit.query.text("cause"));
+    let (why, form) = match visit.api.get::<Why>(&query.link("/api/v1/why")).await {
+        Ok(why) => (Some(why), Form::new(query.clone())),
+        Err(error) if error.status.is_server_error() => return Err(error),
+        Err(error) => (None, Form::refused(&query, error)?),
+    };
+    let mut page = WhyPage {
+        visit,
+        headline: "Why did my pull fail?".to_owned(),
+        advice: "Failed and slow pulls are kept for 7 days, with each of their steps.".to_owned(),
+        action: None,
+        story: None,
+        alike: None,
+        others: why.as_ref().map_or(&[], |why| &why.stories),
+        doubt: None,
+        form,
+    };
+    if let Some(why) = why.as_ref().filter(|_| query.has("text") || query.has("cause")) {
+        page.answer(why).await?;
+    }
+    visit.page("Why did my pull fail?", &page)
+}
+
+impl<'a> WhyPage<'a> {
+    async fn answer(&mut self, why: &'a Why) -> Result<()> {
+        let Some(cause) = why.cause else {
+            "No failed pull fits this.".clone_into(&mut self.headline);
+            self.advice.clone_from(&why.advice);
+            return Ok(());
+        };
+        self.story = why.stories.first();
+        self.others = why.stories.get(1..).unwrap_or_default();
+        self.alike = why.last_hour.iter().find(|count| count.cause == cause && count.requests > 1);
+        self.doubt = match (why.is_complete, why.is_certain || !self.form.values.has("text")) {
+            (false, _) => Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing."),
+            (_, false) => Some(
+                "The text names no image and no request. This is the newest failure that fits, and may not be yours.",
+            ),
+            _ => None,
+        };
+        // Stories name an upstream only in their sentences.
+        let upstreams = self.visit.upstreams().await?;
+        let mut upstreams = upstreams.iter().map(|upstream| &upstream.common);
+        let upstream = upstreams.find(|upstream| why.summary.contains(&format!("`{}`", upstream.name)));
+        let name = upstream.map_or("an upstream".to_owned(), |upstream| format!("“{}”", upstream.name));
+        let (reason, advice) = words(cause, &name);
+        self.headline = match self.story {
+            _ if cause == Cause::Slow => "The pull worked, but it was slow.".to_owned(),
+            Some(story) if !story.failed => format!("The pull worked, although {reason}."),
+            _ => format!("The pull failed because {reason}."),
+        };
+        advice.unwrap_or(&why.advice).clone_into(&mut self.advice);
+        self.action = match (cause, upstream.filter(|upstream| self.visit.may_change(upstream.group_id))) {
+            (Cause::UpstreamCredentials, Some(upstream)) => {
+                Some(("Replace the password", format!("/ui/upstreams/{}", upstream.id)))
+            }
+            (Cause::UpstreamUnavailable | Cause::UpstreamTimeout, Some(upstream)) => {
+                Some(("Test the connection", format!("/ui/upstreams/{}", upstream.id)))
+            }
+            (Cause::Rule, Some(upstream)) => Some(("See the rules", format!("/ui/upstreams/{}#rules", upstream.id))),
+            (Cause::SignIn, _) if self.visit.is_admin() => Some(("Create a token", "/ui/settings/tokens".to_owned())),
+            (Cause::Storage | Cause::Gateway, _) if self.visit.is_admin() => {
+                Some(("See the cluster", "/ui/cluster".to_owned()))
+            }
+            _ => None,
+        };
+        Ok(())
+    }
+}
+
+/// The reason for the headline, and the advice where that of the API names a command in place of a page.
+fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
+    let later = Some("Nothing is wrong with your job or your token. Pull again later.");
+    let (reason, advice) = match cause {
+        Cause::UpstreamUnavailable => ("UPSTREAM does not answer", later),
+        Cause::UpstreamTimeout => ("UPSTREAM answers too slowly", later),
+        Cause::UpstreamCredentials => (
+            "UPSTREAM refuses our password",
+            Some(
+                "Nothing is wrong with your job or your token. Pull again once a maintainer has replaced the password.",
+            ),
+        ),
+        Cause::UpstreamRefusal => ("UPSTREAM refuses this image", None),
+        Cause::RateLimit => ("the pull limit of UPSTREAM is used up", later),
+        Cause::DamagedContent => ("UPSTREAM sent damaged content", None),
+        Cause::NotFound => ("no upstream has this image", None),
+        Cause::Rule => {
+            ("a rule denies this image", Some("Pull another image, or ask a maintainer to change the rule."))
+        }
+        Cause::SignIn => {
+            ("the client has no valid token", Some("Run `docker login` with a valid token. An admin can create one."))
+        }
+        Cause::InvalidRequest => {
+            ("its address is wrong", Some("The page of a registry shows what to put in front of an image’s name."))
+        }
+        Cause::Overload => ("the gateway has too many requests", None),
+        Cause::Storage => ("the storage is full or fails", None),
+        Cause::GatewayStopped => ("the gateway was stopped", None),
+        Cause::Gateway => ("the gateway had a fault", None),
+        Cause::Slow => ("it was slow", None),
+        Cause::ClientDiskFull => ("the client’s disk is full", None),
+        Cause::ClientConnection => ("the client does not reach Roadstead", None),
+    };
+    (reason.replace("UPSTREAM", upstream), advice)
+}
+
+fn image(story: &Story) -> Option<ImageName> {
+    let repository = story.repository.as_ref()?;
+    // The digest of a layer names no image.
+    let name = match story.reference.as_ref().filter(|_| story.operation == "manifest") {
+        Some(digest) if digest.contains(':') => format!("{repository}@{digest}"),
+        Some(tag) => format!("{repository}:{tag}"),
+        None => repository.clone(),
+    };
+    Some(ImageName::new(name).linked(story.registry_id))
+}
+
+/// A guess at what was meant follows the fact after a semicolon.
+fn fact_and_hint(step: &Step) -> (&str, &str) {
+    step.text.split_once("; ").unwrap_or((&step.text, ""))
+}
+
+/// A detail often repeats its step, with another form of the verb.
+fn without_verb(detail: &str) -> &str {
+    detail.split_once(' ').map_or(detail, |(_, rest)| rest)
+}
+
+fn sign(step: &Step) -> Sign {
+    match step.cause {
+        None => Sign::Dot,
+        Some(Cause::NotFound) => Sign::No,
+        Some(Cause::Slow) => Sign::Warn,
+        Some(_) => Sign::Bad,
+    }
+}

@@ -1,0 +1,64 @@
+//! Cookies that are encrypted with the key of the cluster: every gateway can read them, and no browser can.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::HeaderValue;
+use roadstead_gateway::SESSION_LIFETIME;
+use roadstead_gateway::seal::{Keyring, Purpose};
+use roadstead_proto::domain::secret::{SealedSecret, Secret};
+use roadstead_proto::domain::time::Timestamp;
+
+use crate::browser::Browser;
+use crate::error::{PageError, Result};
+
+pub const SESSION: SealedCookie =
+    SealedCookie { name: "session", purpose: Purpose::Session, lifetime: SESSION_LIFETIME };
+pub const ATTEMPT: SealedCookie =
+    SealedCookie { name: "sign-in", purpose: Purpose::SignInAttempt, lifetime: Duration::from_secs(10 * 60) };
+
+pub struct SealedCookie {
+    name: &'static str,
+    purpose: Purpose,
+    lifetime: Duration,
+}
+
+/// Identifies one value of a cookie. A browser cannot change it. Older values sort first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CookieId {
+    pub ends_at: Timestamp,
+    pub nonce: [u8; 12],
+}
+
+pub struct Unsealed {
+    pub id: CookieId,
+    pub content: Secret,
+}
+
+impl SealedCookie {
+    /// The value of `Set-Cookie`.
+    pub fn set(&self, keyring: &Keyring, browser: &Browser, content: &Secret) -> Result<HeaderValue> {
+        let content = Secret::new(format!("{} {}", browser.clock.now.after(self.lifetime).0, content.expose()));
+        let sealed = keyring.seal(self.purpose, &content).map_err(PageError::internal)?;
+        let bytes = [&sealed.key_id[..], &sealed.nonce, &sealed.ciphertext].concat();
+        Ok(browser.set_cookie(self.name, &URL_SAFE_NO_PAD.encode(bytes), self.lifetime))
+    }
+
+    /// The value of `Set-Cookie`.
+    pub fn delete(&self, browser: &Browser) -> HeaderValue {
+        browser.set_cookie(self.name, "", Duration::ZERO)
+    }
+
+    /// `None` if the cookie is missing, changed or expired.
+    pub fn get(&self, keyring: &Keyring, browser: &Browser) -> Option<Unsealed> {
+        let bytes = URL_SAFE_NO_PAD.decode(browser.cookie(self.name)?).ok()?;
+        let (key_id, rest) = bytes.split_first_chunk()?;
+        let (nonce, ciphertext) = rest.split_first_chunk()?;
+        let sealed = SealedSecret { key_id: *key_id, nonce: *nonce, ciphertext: ciphertext.to_vec() };
+        let content = keyring.open(self.purpose, &sealed).ok()?;
+        let (end, content) = content.expose().split_once(' ')?;
+        let id = CookieId { ends_at: Timestamp(end.parse().ok()?), nonce: *nonce };
+        (browser.clock.now < id.ends_at).then(|| Unsealed { id, content: Secret::new(content) })
+    }
+}

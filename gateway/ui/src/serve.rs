@@ -1,0 +1,205 @@
+//! The steps of a request: origin check, form, session, page, and security headers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::body::Body;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::{Extension, Router};
+use http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ORIGIN, REFERRER_POLICY, SET_COOKIE, X_FRAME_OPTIONS,
+};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use roadstead_gateway::Backend;
+use roadstead_gateway::api::Caller;
+use roadstead_gateway::server::{IncomingRequest, RequestHandler};
+use tower::ServiceExt as _;
+
+use crate::api::Api;
+use crate::browser::{Browser, THEME, local_target};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::sealed_cookie::{CookieId, SESSION};
+use crate::sign_in::{self, SignInLink};
+use crate::signed_out::SignedOut;
+use crate::visit::Visit;
+use crate::{assets, layout, pages};
+
+const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
+                      form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+/// The largest forms hold certificate authorities or a list of images.
+const FORM_MAX: usize = 256 * 1024;
+/// Without a session, the largest form holds a token.
+const PUBLIC_FORM_MAX: usize = 16 * 1024;
+const FORM_TIMEOUT: Duration = Duration::from_secs(10);
+const THEME_LIFETIME: Duration = Duration::from_secs(400 * 24 * 3600);
+
+/// Answers the requests below `/ui`.
+pub struct WebInterface {
+    backend: Backend,
+    router: Router,
+    signed_out: Arc<SignedOut>,
+}
+
+impl WebInterface {
+    pub fn new(backend: Backend) -> Self {
+        Self::with_link(backend, None)
+    }
+
+    /// The lifetime of the link begins now.
+    pub fn with_link(backend: Backend, link: Option<SignInLink>) -> Self {
+        let signed_out = Arc::new(SignedOut::default());
+        let sign_in = sign_in::routes(link, &backend, Arc::clone(&signed_out));
+        let router = pages::routes(&backend).merge(sign_in).route("/ui/theme", axum::routing::post(set_theme));
+        Self { backend, signed_out, router: router.fallback(|_: Visit| async { PageError::not_found() }) }
+    }
+
+    async fn respond(&self, request: IncomingRequest) -> Response {
+        let uri = &request.head.uri;
+        if matches!(uri.path(), "/" | "/ui") {
+            return Redirect::temporary("/ui/").into_response();
+        }
+        if let Some(asset) = uri.path().strip_prefix(assets::PREFIX).and_then(|name| assets::serve(name, uri.query())) {
+            return asset;
+        }
+        let api = Api::new(Arc::clone(&self.backend.api), &request);
+        let IncomingRequest { mut head, body, .. } = request;
+        let mut browser = Browser::new(&self.backend, &head, Fields::default());
+        let signed_in = match self.admit(&api, &head, body, &mut browser).await {
+            Ok(signed_in) => signed_in,
+            Err(error) => return error_page(&browser, None, &error),
+        };
+
+        let browser = Arc::new(browser);
+        let caller = signed_in.as_ref().map(|(_, caller, _)| caller.clone());
+        if let Some((api, caller, session)) = signed_in {
+            head.extensions.insert(Visit {
+                api,
+                caller,
+                browser: Arc::clone(&browser),
+                session,
+                signed_out: Arc::clone(&self.signed_out),
+            });
+        }
+        head.extensions.insert(api);
+        head.extensions.insert(Arc::clone(&browser));
+        head.extensions.insert(self.backend.clone());
+        let Ok(mut response) = self.router.clone().oneshot(Request::from_parts(head, Body::empty())).await;
+
+        match response.extensions_mut().remove::<PageError>() {
+            Some(error) => error_page(&browser, caller.as_ref(), &error),
+            // The router's own answers, to a wrong method or a path parameter that is no number.
+            None if response.status().is_client_error() && !is_html(&response) => {
+                error_page(&browser, caller.as_ref(), &PageError::not_found())
+            }
+            None => response,
+        }
+    }
+
+    /// Checks the origin and the session, and reads the form.
+    async fn admit(
+        &self,
+        api: &Api,
+        head: &Parts,
+        body: Body,
+        browser: &mut Browser,
+    ) -> Result<Option<(Api, Caller, CookieId)>> {
+        let is_form = head.method != Method::GET && head.method != Method::HEAD;
+        if is_form && !is_same_origin(&head.headers, &browser.base_url) {
+            let message = format!("Only the pages of {} may send this form. Nothing was changed.", browser.base_url);
+            return Err(PageError::new(StatusCode::FORBIDDEN, message));
+        }
+        let mut signed_in = None;
+        if let Some(session) = SESSION.get(&self.backend.keyring, browser) {
+            let api = api.clone().with_token(&session.content);
+            match api.get::<Caller>("/api/v1/whoami").await {
+                Ok(caller) if self.signed_out.contains(&caller, session.id) => {}
+                Ok(caller) => signed_in = Some((api, caller, session.id)),
+                Err(error) if error.status == StatusCode::UNAUTHORIZED => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if is_form {
+            let limit = if signed_in.is_some() { FORM_MAX } else { PUBLIC_FORM_MAX };
+            let Ok(Ok(form)) = tokio::time::timeout(FORM_TIMEOUT, axum::body::to_bytes(body, limit)).await else {
+                let message = format!("The form is incomplete, or larger than {} KiB.", limit / 1024);
+                return Err(PageError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+            };
+            browser.form = Fields::parse(&form);
+        }
+        Ok(signed_in)
+    }
+}
+
+#[async_trait]
+impl RequestHandler for WebInterface {
+    async fn answer(&self, request: IncomingRequest) -> Response {
+        let mut response = self.respond(request).await;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+        headers.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
+        // With `no-referrer`, browsers would send `Origin: null`.
+        headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
+        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        response
+    }
+}
+
+/// The protection against cross-site request forgery. Scripts can set neither header. Browsers send `Sec-Fetch-Site` only over TLS
+/// and to loopback addresses, and `Origin` with every form.
+fn is_same_origin(headers: &HeaderMap, base_url: &str) -> bool {
+    match headers.get("sec-fetch-site") {
+        Some(site) => site == "same-origin",
+        None => headers.get(ORIGIN).is_some_and(|origin| origin == base_url),
+    }
+}
+
+fn is_html(response: &Response) -> bool {
+    response.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/html"))
+}
+
+fn error_page(browser: &Browser, caller: Option<&Caller>, error: &PageError) -> Response {
+    if error.status == StatusCode::UNAUTHORIZED {
+        if browser.is_partial() {
+            return (StatusCode::NO_CONTENT, [("hx-refresh", "true")]).into_response();
+        }
+        // The address of a form may have no page.
+        let is_form = browser.headers.contains_key(ORIGIN);
+        let next = Some(browser.target()).filter(|target| !is_form && *target != "/ui/").unwrap_or_default();
+        return Redirect::to(&Fields::default().with("next", next).link(sign_in::PATH)).into_response();
+    }
+    match layout::render(browser, caller, error.title(), error) {
+        Ok(page) => (error.status, page).into_response(),
+        Err(error) => error.status.into_response(),
+    }
+}
+
+async fn set_theme(Extension(browser): Extension<Arc<Browser>>) -> Response {
+    let theme = Some(browser.form.text("theme")).filter(|theme| ["light", "dark"].contains(theme));
+    let cookie = browser.set_cookie(THEME, theme.unwrap_or_default(), THEME_LIFETIME);
+    ([(SET_COOKIE, cookie)], Redirect::to(local_target(browser.form.text("next")))).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_forms_of_the_same_origin_are_accepted() {
+        for (sent, expected) in [
+            (&[("sec-fetch-site", "same-origin")][..], true),
+            (&[("origin", "http://cache.example")], true),
+            (&[("sec-fetch-site", "same-site"), ("origin", "http://cache.example")], false),
+            (&[("sec-fetch-site", "cross-site")], false),
+            (&[("origin", "http://cache.example:81")], false),
+            (&[("origin", "null")], false),
+            (&[], false),
+        ] {
+            let headers = sent.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+            assert_eq!(is_same_origin(&headers, "http://cache.example"), expected, "{sent:?}");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Sign-in by OpenID Connect. An encrypted cookie holds the attempt while the browser is at the provider.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::get;
+use axum::{Extension, Router};
+use http::StatusCode;
+use http::header::SET_COOKIE;
+use roadstead_gateway::{Attempt, Backend, SignInError};
+use roadstead_proto::domain::secret::Secret;
+
+use crate::api::Api;
+use crate::browser::Browser;
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::layout;
+use crate::sealed_cookie::{ATTEMPT, Unsealed};
+
+/// A link leads here. The policy `form-action 'self'` would block the redirect after a form.
+pub const PATH: &str = "/ui/sign-in/oidc";
+const CALLBACK: &str = "/ui/sign-in/callback";
+
+/// Browsers drop a cookie above 4 KiB.
+const NEXT_MAX: usize = 1000;
+const CODE_MAX: usize = 8 * 1024;
+const QUOTED_CHARACTERS_MAX: usize = 300;
+
+pub fn routes() -> Router {
+    Router::new().route(PATH, get(begin)).route(CALLBACK, get(finish))
+}
+
+enum Failure {
+    /// This browser began no sign-in with that `state`, or began it too long ago.
+    NoAttempt,
+    /// The provider sent an error instead of a code.
+    Denied(String),
+    SignIn(SignInError),
+}
+
+#[derive(Template)]
+#[template(path = "sign_in_failed.html")]
+struct FailurePage {
+    headline: String,
+    advice: String,
+    claims: Vec<(String, String)>,
+    /// The link that begins a new attempt.
+    again: String,
+}
+
+/// The status, the headline, and what to do.
+fn explain(failure: &Failure) -> (StatusCode, String, String) {
+    let (status, headline, advice) = match failure {
+        Failure::NoAttempt => (
+            StatusCode::BAD_REQUEST,
+            "This sign-in has expired.",
+            "It took more than 10 minutes, or it began in another tab, in another browser or at another address."
+                .to_owned(),
+        ),
+        Failure::Denied(words) => (
+            StatusCode::FORBIDDEN,
+            "The identity provider did not sign you in.",
+            format!("It says “{words}”. If you did not cancel the sign-in, send these words to an admin."),
+        ),
+        Failure::SignIn(SignInError::NoProvider { issuer, client_id }) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Single sign-on is not set up yet.",
+            format!(
+                "An admin signs in with a token, and adds under Settings an identity provider with the issuer {issuer} and the \
+                 audience {client_id}, and a claim rule for it."
+            ),
+        ),
+        Failure::SignIn(SignInError::Unavailable(_)) => (
+            StatusCode::BAD_GATEWAY,
+            "The identity provider cannot be used now.",
+            "Nothing is wrong with your account. The gateway’s log has the cause. Tokens still sign in.".to_owned(),
+        ),
+        Failure::SignIn(SignInError::Refused(code)) if code == "invalid_grant" => (
+            StatusCode::FORBIDDEN,
+            "The identity provider refuses this sign-in.",
+            "It says “invalid_grant”: the sign-in has expired, or was used before.".to_owned(),
+        ),
+        Failure::SignIn(SignInError::Refused(code)) => (
+            StatusCode::BAD_GATEWAY,
+            "The identity provider refuses this gateway.",
+            format!(
+                "It says “{code}”. Nothing is wrong with your account. An operator checks the client id and the client secret."
+            ),
+        ),
+        Failure::SignIn(SignInError::IdToken(reason)) => (
+            StatusCode::BAD_GATEWAY,
+            "The ID token of the identity provider is refused.",
+            format!("The reason: {reason}. An operator checks the provider’s settings and the clock of the gateway."),
+        ),
+        Failure::SignIn(SignInError::NoRule { name, .. }) => (
+            StatusCode::FORBIDDEN,
+            "No claim rule gives you access.",
+            format!(
+                "You signed in as {name}. Ask an admin to add a claim rule under Settings, and send the claims below."
+            ),
+        ),
+    };
+    (status, headline.to_owned(), advice)
+}
+
+fn failed(browser: &Browser, failure: Failure, next: &str) -> Result {
+    let (status, headline, advice) = explain(&failure);
+    let claims = match failure {
+        Failure::SignIn(SignInError::NoRule { claims, .. }) => claims,
+        _ => Vec::new(),
+    };
+    let page = FailurePage { headline, advice, claims, again: Fields::default().with("next", next).link(PATH) };
+    Ok((status, layout::render(browser, None, "Not signed in", &page)?).into_response())
+}
+
+async fn begin(Extension(backend): Extension<Backend>, Extension(browser): Extension<Arc<Browser>>) -> Result {
+    let provider = backend.provider.as_ref().ok_or_else(PageError::not_found)?;
+    let next = Some(browser.query.text("next")).filter(|next| next.len() <= NEXT_MAX).unwrap_or_default();
+    let (url, attempt) = match provider.begin(format!("{}{CALLBACK}", browser.base_url)).await {
+        Ok(begun) => begun,
+        Err(error) => return failed(&browser, Failure::SignIn(error), next),
+    };
+    let content = Secret::new(serde_json::to_string(&(attempt, next)).map_err(PageError::internal)?);
+    let cookie = ATTEMPT.set(&backend.keyring, &browser, &content)?;
+    Ok(([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
+}
+
+async fn finish(
+    Extension(backend): Extension<Backend>,
+    Extension(browser): Extension<Arc<Browser>>,
+    Extension(api): Extension<Api>,
+) -> Result {
+    let provider = backend.provider.as_ref().ok_or_else(PageError::not_found)?;
+    let query = &browser.query;
+    let parse = |cookie: Unsealed| serde_json::from_str::<(Attempt, String)>(cookie.content.expose()).ok();
+    let attempt = ATTEMPT.get(&backend.keyring, &browser).and_then(parse);
+    // Another site can send the browser here with the code of its own account, but it does not know the state.
+    let Some((attempt, next)) = attempt.filter(|(attempt, _)| attempt.state == query.text("state")) else {
+        return failed(&browser, Failure::NoAttempt, "");
+    };
+    let code = query.text("code");
+    let mut response = if code.is_empty() || code.len() > CODE_MAX {
+        let words = query.optional("error_description").or_else(|| query.optional("error")).unwrap_or_default();
+        failed(&browser, Failure::Denied(words.chars().take(QUOTED_CHARACTERS_MAX).collect()), &next)?
+    } else {
+        let (client, request) = api.origin();
+        match provider.finish(&attempt, code, client, request).await {
+            Ok(token) => super::enter(&backend, &browser, &token, &next)?,
+            Err(error) => failed(&browser, Failure::SignIn(error), &next)?,
+        }
+    };
+    response.headers_mut().append(SET_COOKIE, ATTEMPT.delete(&browser));
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_says_who_can_correct_it_and_names_no_internal_address() {
+        for (error, status, part) in [
+            (SignInError::Unavailable("10.0.0.7 is unreachable".into()), 502, "The gateway’s log"),
+            (SignInError::Refused("invalid_client".into()), 502, "An operator checks the client id"),
+            (SignInError::Refused("invalid_grant".into()), 403, "was used before"),
+            (SignInError::NoRule { name: "ada".into(), claims: Vec::new() }, 403, "as ada. Ask an admin"),
+        ] {
+            let (found, _, advice) = explain(&Failure::SignIn(error));
+            assert_eq!(found, status, "{advice}");
+            assert!(advice.contains(part) && !advice.contains("10.0.0.7"), "{advice}");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! What a page gets of a request with a session, and how it answers.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use askama::DynTemplate;
+use axum::extract::FromRequestParts;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use bytes::Bytes;
+use http::header::{CONTENT_DISPOSITION, SET_COOKIE};
+use http::request::Parts;
+use http::{Method, StatusCode};
+use roadstead_gateway::api::{Caller, FullRegistry, FullUpstream, Group, Role};
+
+use crate::api::Api;
+use crate::browser::{Browser, NOTICE};
+use crate::components::Question;
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::layout;
+use crate::sealed_cookie::CookieId;
+use crate::signed_out::SignedOut;
+
+/// Browsers drop a cookie above 4 KiB.
+const NOTICE_CHARACTERS_MAX: usize = 300;
+
+/// A request with a session. Dereferences to its [`Browser`].
+#[derive(Clone)]
+pub struct Visit {
+    pub api: Api,
+    pub caller: Caller,
+    pub browser: Arc<Browser>,
+    pub session: CookieId,
+    pub signed_out: Arc<SignedOut>,
+}
+
+impl Deref for Visit {
+    type Target = Browser;
+
+    fn deref(&self) -> &Browser {
+        &self.browser
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Visit {
+    type Rejection = PageError;
+
+    async fn from_request_parts(head: &mut Parts, _: &S) -> Result<Self> {
+        head.extensions.remove().ok_or_else(|| PageError::new(StatusCode::UNAUTHORIZED, ""))
+    }
+}
+
+impl Visit {
+    /// Whether the visitor has signed out since the request began.
+    pub fn is_signed_out(&self) -> bool {
+        self.signed_out.contains(&self.caller, self.session)
+    }
+
+    pub fn is_admin(&self) -> bool {
+        self.caller.role == Role::Admin
+    }
+
+    /// Whether the visitor may change the objects of its own group. Only decides which buttons a page has.
+    pub fn is_maintainer(&self) -> bool {
+        self.caller.role != Role::Reader
+    }
+
+    /// The same for the objects of a given group.
+    pub fn may_change(&self, group: u64) -> bool {
+        self.is_admin() || (self.is_maintainer() && self.caller.group_id == group)
+    }
+
+    pub async fn groups(&self) -> Result<Vec<Group>> {
+        self.api.list("/api/v1/groups", Fields::default()).await
+    }
+
+    pub async fn registries(&self) -> Result<Vec<FullRegistry>> {
+        self.api.list("/api/v1/registries", Fields::default()).await
+    }
+
+    pub async fn upstreams(&self) -> Result<Vec<FullUpstream>> {
+        self.api.list("/api/v1/upstreams", Fields::default()).await
+    }
+
+    pub async fn registry(&self, id: u64) -> Result<FullRegistry> {
+        self.api.get(&format!("/api/v1/registries/{id}")).await
+    }
+
+    /// Also finds an upstream that another group shares.
+    pub async fn upstream(&self, id: u64) -> Result<FullUpstream> {
+        self.upstreams().await?.into_iter().find(|upstream| upstream.common.id == id).ok_or_else(PageError::not_found)
+    }
+
+    /// Refuses the form of an object that the visitor cannot change.
+    pub fn check_may_change(&self, group: u64) -> Result<()> {
+        if self.may_change(group) { Ok(()) } else { Err(PageError::new(StatusCode::FORBIDDEN, "")) }
+    }
+
+    /// Answers with a page in the layout.
+    pub fn page(&self, title: &str, content: &dyn DynTemplate) -> Result {
+        layout::render(self, Some(&self.caller), title, content)
+    }
+
+    /// Answers a form that has changed something. The next page shows the notice once.
+    pub fn done(&self, next: &str, notice: impl AsRef<str>) -> Result {
+        let notice: String = notice.as_ref().chars().take(NOTICE_CHARACTERS_MAX).collect();
+        let cookie = self.set_cookie(NOTICE, &notice, Duration::from_secs(30));
+        Ok(([(SET_COOKIE, cookie)], Redirect::to(next)).into_response())
+    }
+
+    /// Passes an answer of the API on as a file, such as CSV.
+    pub async fn download(&self, target: &str, file_name: &'static str) -> Result {
+        let answer = self.api.call(Method::GET, target, Bytes::new()).await?;
+        Ok(([(CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}\""))], answer).into_response())
+    }
+
+    /// The page that asks the question, or `None` if the form already has the answer. That page sends the same form again.
+    pub fn ask(&self, question: Question) -> Result<Option<Response>> {
+        if question.is_answered(&self.form) {
+            return Ok(None);
+        }
+        self.page(&question.title, &question.page(&self.form)).map(Some)
+    }
+}
