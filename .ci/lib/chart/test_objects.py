@@ -276,7 +276,7 @@ def test_config_has_the_keys_of_gateway_toml(_):
     # The chart sets these, or has a Secret instead.
     excluded = {"listen", "admin_listen", "data_dir", "tls_certificate", "tls_key", "metrics_token_file", "cluster_tls"}
     excluded |= {"nodes", "gateway_id", "peer_listen", "peer_address", "shared_directory", "insecure"}
-    excluded |= {"secret_key_file", "admin_token_file", "password_env", "secret_access_key_env", "account_key_env"}
+    excluded |= {"secret_key_file", "admin_token_file", "password_env", "secret_access_key_env", "account_key_env", "client_secret_env"}
 
     def without_excluded(value):
         if isinstance(value, list):
