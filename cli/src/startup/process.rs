@@ -30,6 +30,14 @@ fn raise_open_files() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
+/// mimalloc asks for transparent huge pages. Each stays resident while a part of it is in use, and blobs that replace each other then
+/// take four times the memory.
+fn disable_huge_pages() {
+    // If this fails, the kernel has no huge pages, or the process only uses more memory.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
 /// Runs a role until it ends. The first signal cancels its token.
 pub(crate) fn run<F, E>(
     name: &'static str,
@@ -42,6 +50,7 @@ where
 {
     roadstead_gateway::telemetry::init_tracing(log_format.into());
     raise_open_files();
+    disable_huge_pages();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(ProcessError::from)?;
     let traces = runtime.block_on(async { TraceExport::start(name) }).map_err(ProcessError::from)?;
     let ended = runtime.block_on(async {
@@ -65,5 +74,12 @@ mod tests {
         setrlimit(Resource::Nofile, Rlimit { current: lower, ..limit }).unwrap();
         raise_open_files();
         assert_eq!(getrlimit(Resource::Nofile).current, limit.maximum);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_process_gets_no_huge_pages() {
+        disable_huge_pages();
+        assert!(std::fs::read_to_string("/proc/self/status").unwrap().contains("THP_enabled:\t0"));
     }
 }

@@ -158,7 +158,10 @@ impl Blocks {
                 let file = Arc::clone(file);
                 let pool = Arc::clone(&self.pool);
                 let from = self.read;
-                let read = offload(move || read_file(&file, &pool, from, requested)).await;
+                // Allocated on this thread: allocators keep memory for each thread, and hundreds of threads read files.
+                let lengths = (0..requested).step_by(BLOCK_BYTES as usize).map(|at| (requested - at).min(BLOCK_BYTES));
+                let buffers = lengths.map(|len| (len, pool.take(len as usize))).collect();
+                let read = offload(move || read_file(&file, &pool, from, buffers)).await;
                 let read = read.map_err(|_| StorageError::unavailable(Operation::Get, TaskAborted))?;
                 self.ready = read.map_err(|error| StorageError::unavailable(Operation::Get, error))?;
             }
@@ -177,15 +180,17 @@ impl Blocks {
     }
 }
 
-fn read_file(mut file: &File, pool: &Arc<Pool>, from: u64, requested: u64) -> std::io::Result<VecDeque<Bytes>> {
+/// Each of the `buffers` comes with the number of bytes to read into it.
+fn read_file(
+    mut file: &File,
+    pool: &Arc<Pool>,
+    from: u64,
+    buffers: Vec<(u64, Vec<u8>)>,
+) -> std::io::Result<VecDeque<Bytes>> {
     file.seek(SeekFrom::Start(from))?;
     let mut blocks = VecDeque::with_capacity(BLOCKS_PER_CALL);
-    let mut remaining = requested;
-    while remaining > 0 {
-        let len = remaining.min(BLOCK_BYTES);
-        let mut block = pool.take(len as usize);
+    for (len, mut block) in buffers {
         let received = file.take(len).read_to_end(&mut block)?;
-        remaining -= received as u64;
         blocks.push_back(pool.share(block));
         if (received as u64) < len {
             break;
