@@ -242,6 +242,7 @@ impl Cleaner {
             action: "cleanup_policy.run".to_owned(),
             object: ObjectLine { kind: "cleanup_policy".to_owned(), id: None, name: None },
             fields: Vec::new(),
+            rules: None,
             outcome: failure.unwrap_or_else(|| "ok".to_owned()),
         };
         self.audit.change(record).await;

@@ -28,6 +28,7 @@ pub async fn run(
             action: "upstream.sign_in".to_owned(),
             object: ObjectLine { kind: "upstream".to_owned(), id: Some(upstream.0), name: Some(name) },
             fields: Vec::new(),
+            rules: None,
             outcome: format!("the upstream refused its stored credentials ({status})"),
         };
         audit.change(record).await;

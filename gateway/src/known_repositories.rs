@@ -16,7 +16,7 @@ pub(crate) async fn load(meta: &dyn MetaStore, snapshot: &Snapshot, client: &Ups
     let views = snapshot.registries.values().flat_map(|registry| &registry.upstreams);
     let views = views.filter(|view| view.upstream.settings.credentials.is_some());
     for (upstream, view) in views.map(|view| (view.upstream.id, view)).collect::<BTreeMap<_, _>>() {
-        let query = EntryQuery { upstream, search: None, reserved: false, page: 1, per_page: 1 };
+        let query = EntryQuery { upstream, repository: None, search: None, reserved: false, page: 1, per_page: 1 };
         let Ok(page) = meta.entries(&query, Consistency::Local).await else { return };
         page.entries.iter().for_each(|newest| client.add_known_repository(view, &newest.entry.repository));
     }

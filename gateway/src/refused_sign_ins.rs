@@ -75,6 +75,7 @@ fn record(client: IpAddr, times: u64, request: &HeaderValue, at: Timestamp) -> C
         action: "sign_in".to_owned(),
         object: ObjectLine::default(),
         fields: Vec::new(),
+        rules: None,
         outcome: format!("wrong credentials were refused, {times} since the last record"),
     }
 }

@@ -89,6 +89,13 @@ async function story({ newPage, inspect, step }) {
     await page.getByLabel("Password or token").fill("secret");
     await page.keyboard.press("Tab");
     await headline("“dhi” answers and lets us in.");
+    const startsATest = await page.locator("#field-url").evaluate((field) => {
+      let hasArrived = false;
+      field.addEventListener("change", () => (hasArrived = true));
+      field.dispatchEvent(new Event("change", { bubbles: true }));
+      return hasArrived;
+    });
+    assert.equal(startsATest, false, "a changed address does not get the typed password");
     await click("Test and save");
     await headline("“dhi” has no known problem.");
   });
@@ -156,6 +163,30 @@ async function story({ newPage, inspect, step }) {
       assert.equal((await page.goto(path)).status(), path === "/ui/gone" ? 404 : 200, path);
       await inspect(page, path.slice("/ui/".length).replace(/\W+/g, "-"));
     }
+  });
+
+  await step("while a page is late, the numbers of the last one are grey blocks", async () => {
+    await page.goto("/ui/images");
+    await page.route("/ui/cluster", () => {}, { times: 1 });
+    // Playwright would wait for the navigation, so the page itself watches it and stops it.
+    const late = await page.evaluate(() => new Promise((resolve) => {
+      const main = document.getElementById("main");
+      const state = () => ({ height: main.offsetHeight, blocks: main.querySelectorAll(".late").length });
+      const before = state();
+      const observer = new MutationObserver(() => {
+        const during = state();
+        observer.disconnect();
+        stop();
+        resolve({ before, during, after: state() });
+      });
+      observer.observe(main, { attributeFilter: ["aria-busy"] });
+      document.querySelector('#nav [href="/ui/cluster"]').click();
+    }));
+    assert.ok(late.during.blocks > 2);
+    assert.equal(late.during.height, late.before.height);
+    assert.deepEqual(late.after, late.before);
+    await page.evaluate(() => showLate(true));
+    await inspect(page, "late");
   });
 
   await step("without JavaScript, a token signs in and an upstream moves", async () => {

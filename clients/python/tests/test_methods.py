@@ -154,6 +154,18 @@ ENDPOINTS: List[Endpoint] = [
     ("X3", lambda c: c.why("a", limit=1), "GET", "/api/v1/why?text=a&limit=1", None),
     ("X2", lambda c: c.pulled(7, "a", since_ms=5), "GET", "/api/v1/pulled?registry_id=7&image=a&since_ms=5", None),
     ("ST1", lambda c: c.storage(group_by="image"), "GET", "/api/v1/storage?group_by=image", None),
+    ("IM1", lambda c: c.images(search="alp", page=2), "GET", "/api/v1/images?search=alp&page=2", None),
+    ("IM2", lambda c: c.image(7, "library/alpine"), "GET", "/api/v1/registries/7/image?image=library%2Falpine", None),
+    ("IM3", lambda c: c.purge_image(3, "a"), "POST", "/api/v1/upstreams/3/purge_image", {"image": "a"}),
+    (
+        "IM3 of a tag",
+        lambda c: c.purge_image(3, "a", "1"),
+        "POST",
+        "/api/v1/upstreams/3/purge_image",
+        {"image": "a", "reference": "1"},
+    ),
+    ("AC1", lambda c: c.activity(), "GET", "/api/v1/activity", None),
+    ("CL1", lambda c: c.cluster(), "GET", "/api/v1/cluster", None),
     (
         "L1",
         lambda c: list(c.iterate_audit(start=date(2030, 1, 2), principal="ci")),

@@ -14,7 +14,7 @@ pub struct Cluster {
     pub regions: Vec<Region>,
     /// The connected gateways, by name. One that stops answering leaves the list after some seconds.
     pub gateways: Vec<ClusterGateway>,
-    /// The metadata nodes that this gateway is configured with. Empty if the metadata is in its own process.
+    /// The metadata nodes, or only those that this gateway is configured with if no node lists them. Empty if the metadata is in its own process.
     pub nodes: Vec<ClusterNode>,
     /// Clocks that differ from the others, each as a sentence.
     pub wrong_clocks: Vec<String>,
@@ -67,9 +67,15 @@ pub struct ClusterNode {
     pub address: String,
     /// Whether it is the leader, and a majority of the voters confirms that.
     pub is_leader: bool,
+    /// Whether it has a vote; null if no node lists it as a member.
+    pub is_voter: Option<bool>,
+    /// The version of Roadstead that it runs; null if unknown.
+    pub version: Option<String>,
+    /// What keeps it from working although it answers, such as a full disk; null if nothing does.
+    pub problem: Option<String>,
     /// By how many changes it is behind the most recent node; null without an answer.
     pub lag: Option<u64>,
-    /// Milliseconds until its answer; null without one.
+    /// Milliseconds until its answer; null without one, or if this gateway is not configured with its address.
     pub response_ms: Option<u64>,
     /// Why it did not answer; null if it did.
     pub error: Option<String>,

@@ -26,6 +26,16 @@ pub struct GitLabFields {
     pub rules: Vec<ProjectRule>,
 }
 
+/// The settings that replace those of the GitLab instance.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct GitLabChange {
+    #[serde(flatten)]
+    pub settings: GitLabFields,
+    /// Refuses the change unless this is the `updated_at` of the instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_updated_at: Option<Time>,
+}
+
 /// Assigns projects to a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProjectRule {

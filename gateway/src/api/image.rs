@@ -58,6 +58,9 @@ pub struct ImageCounts {
     pub unused: u64,
     /// The size of the unused ones, without what they share with other images.
     pub unused_bytes: u64,
+    /// Whose last pull failed.
+    #[serde(default)]
+    pub failing: u64,
 }
 
 /// What is stored of one repository of one upstream, in the region of the gateway.
@@ -77,8 +80,16 @@ pub struct Image {
     pub shared_bytes: u64,
     /// Pulls in the last 30 days.
     pub pulls: u64,
+    /// The number of its tags that were pulled in the last 30 days.
+    #[serde(default)]
+    pub pulled_tags: u64,
     /// When it was last pulled, or else downloaded.
     pub last_used_at: Time,
+    /// When its last pull failed, within 24 hours. Null if it was used since, and for readers.
+    pub failed_at: Option<Time>,
+    /// Whether the rules of its upstream deny the repository as a whole.
+    #[serde(default)]
+    pub denied: bool,
     /// Whether its upstream is marked as hardened.
     pub hardened: bool,
     /// Whether a pulled tag has a hardened counterpart.
@@ -165,6 +176,8 @@ names! {
         Replaceable = "replaceable",
         /// Not used for 30 days.
         Unused = "unused",
+        /// Its last pull failed.
+        Failing = "failing",
     }
 }
 

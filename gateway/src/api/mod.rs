@@ -71,7 +71,7 @@ mod usage;
 mod warm_up;
 
 pub use crate::audit::recent::PullCounts;
-pub use crate::audit::record::{ChangeLine, PrincipalLine, PullLine, Record, RecordBody};
+pub use crate::audit::record::{ChangeLine, PrincipalLine, PullLine, Record, RecordBody, RuleChanges};
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, Download, LatestPull, PullsUntil, UpstreamActivity};
 pub use adoption::{
     Adoption, AdoptionCounts, AdoptionQuery, AdoptionWeek, Counterpart, DeniedImage, HardenedUpstream, PrincipalPulls,
@@ -87,7 +87,7 @@ pub use explanation::{
     DecidingRule, Deletion, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, PermittedPuller, Pulled,
     PulledQuery, StoredImage, Verdict,
 };
-pub use gitlab::{GitLab, GitLabFields, ProjectRule};
+pub use gitlab::{GitLab, GitLabChange, GitLabFields, ProjectRule};
 pub use group::{Group, GroupFields, GroupName, GroupQuery};
 pub use identity_provider::{IdentityProvider, IdentityProviderFields, IdentityProviderKind};
 pub use image::{
@@ -115,8 +115,9 @@ pub use traffic::{
     TrafficStep,
 };
 pub use upstream::{
-    ConnectionFields, FullUpstream, FullUpstreamFields, OnError, OnNotFound, UnlinkedUpstreamFields, Upstream,
-    UpstreamFailure, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamWithRegistries,
+    ConnectionFields, FullUpstream, FullUpstreamFields, OnError, OnNotFound, PullLimit, UnlinkedUpstreamFields,
+    Upstream, UpstreamFailure, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery,
+    UpstreamWithRegistries,
 };
 pub use usage::{AuditQuery, RecordKind, Usage, UsageFormat, UsageGrouping, UsageQuery};
 pub use warm_up::{

@@ -5,6 +5,8 @@ use roadstead_proto::domain::rule as domain;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::time::Time;
+
 /// A rule that allows or denies images.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rule {
@@ -35,6 +37,9 @@ names! {
 pub struct RuleList {
     /// The rules in order, at most 50. The most specific one that matches decides.
     pub rules: Vec<Rule>,
+    /// Refuses the change unless this is the `updated_at` of the upstream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_updated_at: Option<Time>,
 }
 
 impl From<&domain::Rule> for Rule {

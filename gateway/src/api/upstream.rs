@@ -86,6 +86,21 @@ pub struct FullUpstream {
     pub registry_upstreams: Vec<UpstreamPosition>,
     /// Why its last request failed at a gateway of the cluster; null if no gateway reports a failure.
     pub failure: Option<UpstreamFailure>,
+    /// What is left of its pull limit; null if it has reported none within the window of the limit.
+    pub pull_limit: Option<PullLimit>,
+}
+
+/// The pull limit that an upstream has last reported to a gateway of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PullLimit {
+    /// Pulls in a window; null if the upstream does not tell.
+    pub limit: Option<u64>,
+    /// Pulls left.
+    pub remaining: u64,
+    /// When the window ends at the latest.
+    pub until: Time,
+    /// Whether so few are left that tags stay valid for longer.
+    pub is_low: bool,
 }
 
 /// The last request of a gateway to an upstream failed, or its last sign-in.
@@ -264,6 +279,7 @@ impl FullUpstream {
             counterparts: settings.counterparts.texts(),
             registry_upstreams: UpstreamPosition::list(configuration, upstream.id),
             failure: None,
+            pull_limit: None,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Creates the handlers of the public listener, and decides which one answers a request.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
@@ -20,7 +22,7 @@ use crate::health;
 use crate::listing::Lister;
 use crate::loop_detection::{self, ClusterNames, LoopDetected};
 use crate::manage::file_sha1::FileSha1s;
-use crate::manage::image_listing::ImageListings;
+use crate::manage::kept_counts::KeptCounts;
 use crate::manage::{Api, Manage};
 use crate::pull::{PullAuthorizer, Puller, UnfinishedRequests};
 use crate::server::{IncomingRequest, RequestHandler};
@@ -30,6 +32,8 @@ use crate::token_endpoint::TokenEndpoint;
 /// Concurrent counts of the stored objects. Each reads them all, which takes processor time from pulls.
 const STORAGE_COUNTS_MAX: usize = 4;
 const STORAGE_COUNTS_OF_A_GROUP_MAX: usize = 2;
+/// How long the images of a small cache are kept: one page requests them several times.
+const SMALL_LISTING_KEPT: Duration = Duration::from_secs(1);
 /// Concurrent searches for stories. Each may read them all.
 const STORY_SEARCHES_MAX: usize = 4;
 /// Concurrent reports on the daily usage. Each holds some weeks of it in memory.
@@ -111,10 +115,14 @@ fn token_endpoint(services: &Services) -> TokenEndpoint {
 fn manage(services: &Services) -> Manage {
     let config = &services.config;
     let FetchContext { session, snapshots, clock, client, objects, store, .. } = services.fetch.clone();
+    let usage_reports = ConcurrencyLimits::new(USAGE_REPORTS_MAX, USAGE_REPORTS_OF_A_GROUP_MAX);
+    let storage_counts = ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX);
     Manage {
-        usage_reports: ConcurrencyLimits::new(USAGE_REPORTS_MAX, USAGE_REPORTS_OF_A_GROUP_MAX),
+        adoption_reports: KeptCounts::new(usage_reports.clone(), Duration::ZERO),
+        usage_reports,
         daily_usage: Arc::clone(&services.daily_usage),
         hardened_tags: TagLists::new(Arc::clone(&client), Arc::clone(&clock)),
+        gitlab_change: tokio::sync::Mutex::default(),
         scrubber: Arc::clone(&services.scrubber),
         expiries: services.expiries.clone(),
         warm_up: Arc::clone(&services.warm_up),
@@ -146,8 +154,9 @@ fn manage(services: &Services) -> Manage {
         region: config.region.clone(),
         objects,
         file_sha1s: FileSha1s::new(Arc::clone(&services.meta), store, config.region.clone()),
-        image_listings: ImageListings::new(),
-        storage_counts: ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX),
+        changes: AtomicU64::new(0),
+        image_listings: KeptCounts::new(storage_counts.clone(), SMALL_LISTING_KEPT),
+        storage_counts,
         connection_tests: ConcurrencyLimits::new(limits::CONNECTION_TESTS_MAX, limits::CONNECTION_TESTS_OF_A_GROUP_MAX),
     }
 }

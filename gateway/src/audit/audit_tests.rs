@@ -137,6 +137,7 @@ pub(super) fn audited_pull(image: &str, method: Method) -> AuditedPull {
     AuditedPull {
         request: HeaderValue::from_static("r-1"),
         principal: ci(),
+        has_access: true,
         registry: RegistryId(1),
         repository: repository.parse().unwrap(),
         reference: Reference::Tag(tag.parse().unwrap()),
@@ -169,6 +170,7 @@ pub(super) fn change(at: Timestamp, action: &str, object: (&str, u64), text: usi
         action: action.to_owned(),
         object: ObjectLine { kind: object.0.to_owned(), id: Some(object.1), name: Some("x".repeat(text)) },
         fields: vec!["url".into(), "password".into()],
+        rules: None,
         outcome: "ok".to_owned(),
     }
 }
@@ -685,6 +687,38 @@ async fn a_query_for_the_newest_records_reads_only_the_newest_segments() {
     assert_eq!(images(&page), all[..20]);
     let whole = fixture.reader.read(GroupId(1), &AuditSearch { take: 2400, ..all_records() }).await;
     assert!(whole.is_err(), "a segment that cannot be read is an error");
+}
+
+#[tokio::test]
+async fn a_large_segment_is_read_again_only_for_records_before_its_tail() {
+    let mut fixture = fixture().await;
+    let at = |millis| NOON.after(Duration::from_millis(millis));
+    for number in 0..100 {
+        fixture.log.change(change(at(number), &format!("n{number}"), ("upstream", 1), 10_000)).await;
+    }
+    fixture.write().await;
+    fixture.close_active_file().await;
+    assert!(fixture.upload().await);
+    let newest = AuditSearch { take: 2, ..all_records() };
+    assert_eq!(images(&fixture.query(newest.clone()).await), ["n99", "n98"]);
+    assert_eq!(fixture.images().await.len(), 100);
+
+    fixture.store.fail_at(Op::Get, ".jsonl", When::Always, FaultKind::Unavailable);
+    assert_eq!(images(&fixture.query(newest).await), ["n99", "n98"]);
+    assert!(fixture.reader.read(GroupId(1), &all_records()).await.is_err());
+}
+
+#[tokio::test]
+async fn the_newest_record_is_found_before_the_tail_of_a_growing_file() {
+    let mut fixture = fixture().await;
+    let newest = AuditSearch { take: 1, ..all_records() };
+    for (millis, action, size, expected) in
+        [(9, "first", 1, "first"), (1, "large", 200_000, "first"), (2, "late", 1, "first"), (10, "last", 1, "last")]
+    {
+        fixture.log.change(change(NOON.after(Duration::from_millis(millis)), action, ("upstream", 1), size)).await;
+        fixture.write().await;
+        assert_eq!(images(&fixture.query(newest.clone()).await), [expected], "after {action}");
+    }
 }
 
 #[tokio::test]

@@ -193,6 +193,7 @@ impl MergedEvents {
                 if self.detail != Detail::Full {
                     change.object.id = None;
                     change.object.name = Some(several());
+                    change.rules = None;
                 }
                 if self.detail == Detail::Client {
                     change.action = several();
@@ -237,7 +238,7 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
         AuditEvent::Change(record) => {
             let action = (detail != Detail::Client).then_some(&record.action);
             let object = (&record.object.kind, record.object.id, &record.object.name);
-            let all = is_full.then_some((object, &record.fields, &record.outcome));
+            let all = is_full.then_some((object, &record.fields, &record.rules, &record.outcome));
             seeded.hash_one((client, detail, record.group, action, all))
         }
     }

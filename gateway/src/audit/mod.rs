@@ -16,6 +16,8 @@
 //! | `traffic` | what a pull adds to the traffic over time: served bytes, failures, the rule that refused it |
 //! | [`recent`] | the pulls of the last 15 minutes in memory: counts by second, the latest ones, waits for upstreams |
 //! | [`read`] | searches records, newest first: filters, most bytes and concurrent queries, when it gives up |
+//! | `files` | lists and reads the files for a search, from the spool or the object store; keeps their tails in memory |
+//! | `tail` | the last lines of a file, and the times of the newest records before them (pure) |
 //!
 //! How many days the log is kept, and the size and age of a file, are in `proto::domain::limits` (`AUDIT_…`). Who may
 //! read it is decided in `manage::v1::audit`, and the names of changes in `manage::audited_changes`.
@@ -29,6 +31,7 @@
 
 pub mod body;
 pub mod daily;
+mod files;
 pub mod log;
 mod merge;
 pub mod read;
@@ -39,6 +42,7 @@ mod room;
 pub mod segment;
 mod ship;
 mod spool;
+mod tail;
 mod traffic;
 mod writer;
 

@@ -6,42 +6,40 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::StreamExt as _;
-use roadstead_proto::domain::daily::{Day, ImageFilter};
+use roadstead_proto::domain::daily::ImageFilter;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::offload::offload;
-use roadstead_storage::error::StorageError;
-use roadstead_storage::object::{SegmentError, SegmentName, Segments};
+use roadstead_storage::object::Segments;
 use tokio::time::timeout;
-use tracing::{debug, warn};
 
-use super::merge::MERGE_FOR;
+pub use super::files::ReadError;
+use super::files::{AuditFiles, SegmentSource};
 use super::record::{Record, RecordBody, SEVERAL};
-use super::segment::{DecodedSegment, SEGMENT_READ_MAX, SegmentFormat};
-use super::spool;
+use super::segment::SegmentFormat;
+use super::tail::{SegmentTail, is_pull, time_of};
 use crate::concurrency::ConcurrencyLimits;
-use crate::log_limit::LogLimit;
 use crate::metrics::Metrics;
 
 /// Most bytes that a query reads.
 const AUDIT_READ_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Concurrent queries. Each holds two segments in memory.
+/// Concurrent queries. Each holds up to three segments in memory.
 const AUDIT_QUERIES_MAX: usize = 4;
 
 /// Segments that a query reads concurrently, and holds in memory.
 const CONCURRENT_READS: usize = 2;
+/// The lines of a segment that stay in memory: some 200 records, or two of the largest pages.
+const TAIL_BYTES: usize = 128 * 1024;
+/// Lines are kept of this many of the newest segments of a query. Of the others, only the times of their newest records.
+const TAILS_PER_QUERY: usize = 32;
 
 #[derive(Debug)]
 pub struct AuditReader {
-    dir: PathBuf,
-    segments: Segments,
-    format: SegmentFormat,
-    metrics: Metrics,
+    files: AuditFiles,
     /// By the group that sends the query.
     slots: ConcurrencyLimits<GroupId>,
 }
@@ -89,18 +87,13 @@ pub struct AuditPage {
     pub looked_back_to: Option<Timestamp>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    #[error("the spool of the audit log cannot be read")]
-    Spool(#[source] std::io::Error),
-    #[error("the object store of the audit log is unavailable")]
-    Store(#[from] StorageError),
-    /// Too many other queries are running.
-    #[error("too many queries of the audit log are running: try again later")]
-    Busy,
-    /// The runtime is shutting down.
-    #[error("the process is shutting down")]
-    ShuttingDown,
+impl AuditSearch {
+    /// The time of the newest record before a tail, if a record there may match.
+    fn newest_before(&self, tail: &SegmentTail) -> Option<Timestamp> {
+        let newest =
+            if self.filter.kind == Some(RecordKind::Change) { tail.earlier_change } else { tail.earlier_record };
+        newest.filter(|at| *at >= self.from)
+    }
 }
 
 impl AuditFilter {
@@ -140,49 +133,37 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
     image.matches(&pull.image, &format!("{separator}{}", pull.reference))
 }
 
-/// Returns the newest records of a segment that match the query.
-async fn scan_segment(
-    segment: DecodedSegment,
+/// Adds the newest matching records of some lines to `found`. Only lines whose time is new enough are parsed.
+async fn scan_lines(
+    tail: Arc<SegmentTail>,
     source: usize,
     query: &AuditSearch,
-    max_records: usize,
-) -> Result<NewestRecords, ReadError> {
+    found: &mut NewestRecords,
+) -> Result<(), ReadError> {
+    if tail.lines.is_empty() {
+        return Ok(());
+    }
     let AuditSearch { from, to, filter, .. } = query.clone();
+    let max_records = found.max_records;
+    let floor = found.floor();
     let scan = offload(move || {
         let mut newest = NewestRecords { max_records, records: BTreeMap::new() };
-        for (number, line) in segment.lines.split(|byte| *byte == b'\n').enumerate() {
+        for (position, line) in tail.lines_backwards() {
+            let Some(at) = time_of(line).filter(|at| (from..to).contains(at)) else { continue };
+            if Some(at) <= floor.max(newest.floor()) || (filter.kind == Some(RecordKind::Change) && is_pull(line)) {
+                continue;
+            }
             // A torn line is the end of a file whose process was killed. It is not a record.
             let Ok(mut record) = serde_json::from_slice::<Record>(line) else { continue };
-            let Some(at) = record.time() else { continue };
-            record.is_unverified = !segment.is_verified;
-            if from <= at && at < to && filter.matches(&record) {
-                newest.add(at, source, number, record);
+            record.is_unverified = !tail.is_verified;
+            if filter.matches(&record) {
+                newest.add(at, source, position, record);
             }
         }
         newest
     });
-    scan.await.map_err(|_| ReadError::ShuttingDown)
-}
-
-/// A segment of a day, in the spool or in the object store.
-#[derive(Debug, Clone)]
-struct SegmentSource {
-    name: SegmentName,
-    first: Timestamp,
-    /// Set for a spool file. It may be uploaded and removed before it is read.
-    path: Option<PathBuf>,
-}
-
-impl SegmentSource {
-    /// All records of the segment are before this time.
-    fn end(&self) -> Timestamp {
-        self.first.after(limits::AUDIT_SEGMENT_AGE + Duration::from_millis(1))
-    }
-
-    /// All records of the segment are after this time. Those of counted events are written up to a minute after the last event.
-    fn start(&self) -> Timestamp {
-        self.first.before(2 * MERGE_FOR)
-    }
+    found.merge(scan.await.map_err(|_| ReadError::ShuttingDown)?);
+    Ok(())
 }
 
 /// The newest matching records found so far, at most `max_records`.
@@ -192,18 +173,23 @@ struct NewestRecords {
 }
 
 impl NewestRecords {
-    fn add(&mut self, at: Timestamp, source: usize, line: usize, record: Record) {
+    fn add(&mut self, at: Timestamp, source: usize, position: usize, record: Record) {
         // Among records of the same time, the one written later counts as newer. The order between gateways is
         // arbitrary.
-        self.records.insert((at, usize::MAX - source, line), record);
+        self.records.insert((at, usize::MAX - source, position), record);
         if self.records.len() > self.max_records {
             self.records.pop_first();
         }
     }
 
+    /// The time of the oldest record, once the set is full. Records that are found later have to be newer.
+    fn floor(&self) -> Option<Timestamp> {
+        self.records.keys().next().map(|(oldest, _, _)| *oldest).filter(|_| self.records.len() == self.max_records)
+    }
+
     /// Whether no record before `at` can be among the newest any more.
     fn excludes_before(&self, at: Timestamp) -> bool {
-        self.records.len() == self.max_records && self.records.keys().next().is_some_and(|(oldest, _, _)| *oldest >= at)
+        Some(at) <= self.floor()
     }
 
     /// Merges two sets and keeps the newest records of both.
@@ -225,7 +211,7 @@ struct ScanState {
 impl AuditReader {
     pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: Metrics) -> Self {
         let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, limits::AUDIT_QUERIES_PER_GROUP_MAX);
-        Self { dir, segments, format, metrics, slots }
+        Self { files: AuditFiles::new(dir, segments, format, metrics), slots }
     }
 
     /// Returns a page of records for a group. A query that takes too long returns what it found until then.
@@ -257,113 +243,65 @@ impl AuditReader {
     async fn scan(&self, query: &AuditSearch, state: &mut ScanState) -> Result<bool, ReadError> {
         let mut files = 0;
         let mut bytes = 0;
-        for day in self.days(query).await? {
-            let sources = self.of_day(day, query).await?;
-            let ends: Vec<_> = sources.iter().map(SegmentSource::end).collect();
-            let mut reads = futures::stream::iter(
-                sources.into_iter().map(|source| async move { self.read_segment(&source).await }),
-            )
-            .buffered(CONCURRENT_READS);
-            for end in ends {
-                state.back_to = state.back_to.min(end);
-                if state.newest.excludes_before(end) {
+        for day in self.files.days(query.from, query.to).await? {
+            let sources = self.files.of_day(day, query.from, query.to).await?;
+            let reads = sources.iter().zip(files..).map(|(source, number)| self.read_ahead(source, number, query));
+            let mut reads = futures::stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENT_READS);
+            for source in &sources {
+                state.back_to = state.back_to.min(source.end());
+                if state.newest.excludes_before(source.end()) {
                     return Ok(true);
                 }
                 if files >= limits::AUDIT_READ_FILES_MAX || bytes >= AUDIT_READ_BYTES_MAX {
                     return Ok(false);
                 }
                 let Some(read) = reads.next().await else { break };
-                files += 1;
-                if let Some(segment) = read? {
-                    bytes += segment.lines.len();
-                    let found = scan_segment(segment, files, query, state.newest.max_records).await?;
-                    state.newest.merge(found);
+                if let Some(tail) = read? {
+                    bytes += self.scan_segment(source, files, tail, query, &mut state.newest).await?;
                 }
+                files += 1;
             }
         }
         Ok(true)
     }
 
-    /// The days within the query's time range that have records, newest first.
-    async fn days(&self, query: &AuditSearch) -> Result<Vec<Day>, ReadError> {
-        if query.to <= query.from {
-            return Ok(Vec::new());
-        }
-        let mut days = self.segments.days().await?;
-        days.extend(self.spooled().await?.iter().map(|file| file.name.day()));
-        let first = Day::of(query.from);
-        let last = Day::of(Timestamp(query.to.0 - 1));
-        days.retain(|day| (first..=last).contains(day));
-        days.sort_unstable_by(|one, other| other.cmp(one));
-        days.dedup();
-        Ok(days)
-    }
-
-    async fn spooled(&self) -> Result<Vec<spool::SpoolFile>, ReadError> {
-        let dir = self.dir.clone();
-        offload(move || spool::files(&dir)).await.map_err(|_| ReadError::ShuttingDown)?.map_err(ReadError::Spool)
-    }
-
-    /// The segments of a day that may contain records of the query's time range, newest first.
-    async fn of_day(&self, day: Day, query: &AuditSearch) -> Result<Vec<SegmentSource>, ReadError> {
-        // The spool is listed first: a file that is uploaded in between is then found in both, and never in
-        // neither.
-        let mut sources: BTreeMap<SegmentName, SegmentSource> = BTreeMap::new();
-        for file in self.spooled().await? {
-            if let Some(first) = spool::first_record_at(&file.name).filter(|_| file.name.day() == day) {
-                let source = SegmentSource { first, path: Some(file.path), name: file.name.clone() };
-                sources.insert(file.name, source);
+    /// The tail of the segment with this number in the query. A query that has come far reads on if the rest may match.
+    async fn read_ahead(
+        &self,
+        source: &SegmentSource,
+        number: usize,
+        query: &AuditSearch,
+    ) -> Result<Option<Arc<SegmentTail>>, ReadError> {
+        match self.files.read_tail(source, kept_bytes(number)).await? {
+            Some(tail) if number >= TAILS_PER_QUERY && query.newest_before(&tail).is_some() => {
+                self.files.read_whole(source, kept_bytes(number)).await
             }
-        }
-        for segment in self.segments.of_day(day).await? {
-            let Some(first) = spool::first_record_at(&segment.name) else { continue };
-            let source = SegmentSource { first, path: None, name: segment.name.clone() };
-            sources.entry(segment.name).or_insert(source);
-        }
-        let mut sources: Vec<SegmentSource> = sources.into_values().collect();
-        sources.retain(|source| source.start() < query.to && source.end() > query.from);
-        sources.sort_unstable_by(|one, other| (other.first, &other.name).cmp(&(one.first, &one.name)));
-        Ok(sources)
-    }
-
-    /// The content of a segment; `None` if it was removed or is too large to read.
-    async fn read_segment(&self, source: &SegmentSource) -> Result<Option<DecodedSegment>, ReadError> {
-        if let Some(path) = source.path.clone() {
-            match offload(move || std::fs::read(path)).await.map_err(|_| ReadError::ShuttingDown)? {
-                // Who can write to the data directory has the key too.
-                Ok(lines) => return Ok(Some(DecodedSegment { lines, is_verified: true })),
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(ReadError::Spool(error)),
-            }
-        }
-        match self.segments.get(&source.name, SEGMENT_READ_MAX).await {
-            Ok(bytes) => self.decode(&source.name, bytes).await.map(Some),
-            Err(SegmentError::Missing(name)) => {
-                debug!(%name, "a segment of the audit log was deleted before it was read");
-                Ok(None)
-            }
-            Err(error @ SegmentError::Large { .. }) => {
-                warn!(%error, "a segment of the audit log is skipped");
-                Ok(None)
-            }
-            Err(SegmentError::Store(error)) => Err(error.into()),
+            tail => Ok(tail),
         }
     }
 
-    async fn decode(&self, name: &SegmentName, file: Bytes) -> Result<DecodedSegment, ReadError> {
-        static UNVERIFIED: LogLimit = LogLimit::new();
-        let format = self.format.clone();
-        let segment = name.clone();
-        let decoded = offload(move || format.decode(&segment, &file)).await.map_err(|_| ReadError::ShuttingDown)?;
-        if !decoded.is_verified {
-            self.metrics.audit.unverified();
-            if UNVERIFIED.allows() {
-                warn!(
-                    %name,
-                    "a file of the audit log was changed or forged, or an older version wrote it: its records are marked `is_unverified`"
-                );
-            }
+    /// Searches a tail, and the whole segment if an earlier line may be among the newest. Returns the number of searched bytes.
+    async fn scan_segment(
+        &self,
+        source: &SegmentSource,
+        number: usize,
+        tail: Arc<SegmentTail>,
+        query: &AuditSearch,
+        found: &mut NewestRecords,
+    ) -> Result<usize, ReadError> {
+        let mut bytes = tail.lines.len();
+        let earlier = query.newest_before(&tail);
+        scan_lines(tail, number, query, found).await?;
+        if earlier.is_some_and(|at| !found.excludes_before(at))
+            && let Some(whole) = self.files.read_whole(source, kept_bytes(number)).await?
+        {
+            bytes = whole.lines.len();
+            scan_lines(whole, number, query, found).await?;
         }
-        Ok(decoded)
+        Ok(bytes)
     }
+}
+
+fn kept_bytes(number: usize) -> usize {
+    if number < TAILS_PER_QUERY { TAIL_BYTES } else { 0 }
 }

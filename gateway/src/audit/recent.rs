@@ -88,7 +88,9 @@ impl RecentPulls {
         for record in records.filter(|record| record.pull.operation == "manifest" || has_failed(record)) {
             if let Some(view) = snapshot.registries.get(&record.pull.registry) {
                 all.push(record);
-                by_group.entry(view.registry.group).or_default().push(record);
+                if record.pull.is_visible_to(view.registry.group) {
+                    by_group.entry(view.registry.group).or_default().push(record);
+                }
             }
         }
         let mut groups = self.lock();

@@ -18,6 +18,8 @@ use crate::iso8601;
 pub struct AuditedPull {
     pub request: HeaderValue,
     pub principal: Principal,
+    /// Whether the principal may pull from the registry. One of another group may if the registry allows anonymous pulls.
+    pub has_access: bool,
     pub registry: RegistryId,
     pub repository: RepositoryName,
     pub reference: Reference,
@@ -26,6 +28,16 @@ pub struct AuditedPull {
     pub method: Method,
     pub client: IpAddr,
     pub began: Instant,
+}
+
+impl AuditedPull {
+    /// Whether the group of the registry may read the record. It must not learn the names of refused principals of other groups.
+    pub(super) fn is_visible_to(&self, group: GroupId) -> bool {
+        match &self.principal {
+            Principal::Anonymous => true,
+            Principal::Authenticated(principal) => self.has_access || principal.can_see(group),
+        }
+    }
 }
 
 /// The response to a pull, without its body.
@@ -82,6 +94,7 @@ pub struct ChangeRecord {
     pub object: ObjectLine,
     /// The names of the fields in the request. Never their values, which may be secret.
     pub fields: Vec<String>,
+    pub rules: Option<RuleChanges>,
     /// `ok`, or the reason of the refusal.
     pub outcome: String,
 }
@@ -183,8 +196,39 @@ pub struct ChangeLine {
     pub object: ObjectLine,
     /// The names of the given fields.
     pub fields: Vec<String>,
+    /// The rules of an upstream or of GitLab that the change adds and removes. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<RuleChanges>,
     /// `ok`, or the reason of the failure.
     pub outcome: String,
+}
+
+/// Bounds the size of a record.
+const NAMED_RULES_MAX: usize = 10;
+
+/// The difference between two lists of rules. A rule whose reason has changed is in both lists.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+pub struct RuleChanges {
+    /// The first ten added rules, such as `deny library/python:2*`.
+    pub added: Vec<String>,
+    /// The first ten removed rules.
+    pub removed: Vec<String>,
+    /// How many further rules are added or removed.
+    pub more: u64,
+}
+
+impl RuleChanges {
+    /// `None` if both lists have the same rules.
+    pub fn between<T: PartialEq>(before: &[T], after: &[T], text: impl Fn(&T) -> String) -> Option<Self> {
+        let mut more = 0;
+        let [added, removed] = [(after, before), (before, after)].map(|(rules, others)| {
+            let mut only_here = rules.iter().filter(|rule| !others.contains(rule));
+            let named: Vec<String> = only_here.by_ref().take(NAMED_RULES_MAX).map(&text).collect();
+            more += only_here.count() as u64;
+            named
+        });
+        (!added.is_empty() || !removed.is_empty()).then_some(Self { added, removed, more })
+    }
 }
 
 /// An object of the configuration.
@@ -202,7 +246,7 @@ pub struct ObjectLine {
 /// Values of a line that are not part of the [`PullRecord`]; the writer takes them from the configuration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ResolvedNames<'a> {
-    /// The group that owns the registry.
+    /// The group that owns the registry; `None` if only admins may read the record.
     pub group: Option<GroupId>,
     /// The name of the upstream.
     pub upstream: Option<&'a str>,
@@ -290,7 +334,7 @@ impl PullRecord {
 
 impl ChangeRecord {
     pub fn line(self, gateway: &str) -> Record {
-        let Self { at, request, principal, group, action, object, fields, outcome } = self;
+        let Self { at, request, principal, group, action, object, fields, rules, outcome } = self;
         Record {
             at: iso8601::format(at),
             gateway: gateway.to_owned(),
@@ -300,7 +344,7 @@ impl ChangeRecord {
             count: None,
             first_at: None,
             is_unverified: false,
-            body: RecordBody::Change(ChangeLine { action, object, fields, outcome }),
+            body: RecordBody::Change(ChangeLine { action, object, fields, rules, outcome }),
         }
     }
 }

@@ -115,6 +115,7 @@ impl AuditRetention {
             action: "audit_log.delete_day".to_owned(),
             object: ObjectLine { kind: "audit_log".to_owned(), id: None, name: Some(day.to_string()) },
             fields: Vec::new(),
+            rules: None,
             outcome: format!("ok: the log takes more than {limit} bytes"),
         };
         self.log.change(record).await;

@@ -290,7 +290,7 @@ fn names<'a>(snapshot: &'a Snapshot, record: &PullRecord) -> ResolvedNames<'a> {
     let upstream =
         view.upstreams.iter().map(|view| &view.upstream).find(|upstream| Some(upstream.id) == record.outcome.upstream);
     ResolvedNames {
-        group: Some(view.registry.group),
+        group: Some(view.registry.group).filter(|group| record.pull.is_visible_to(*group)),
         upstream: upstream.map(|upstream| upstream.settings.name.as_str()),
     }
 }

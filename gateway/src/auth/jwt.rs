@@ -28,7 +28,7 @@ const SESSION_AUDIENCE: &str = "web_interface";
 const ISSUER: &str = "roadstead";
 
 /// How long a session of the web interface lasts: a working day.
-pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 
 /// The principal that a JWT was issued to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

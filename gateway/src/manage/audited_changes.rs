@@ -1,4 +1,4 @@
-//! Describes changes for the audit log (pure): the names of objects, and never the values that were set.
+//! Describes changes for the audit log (pure): the names of objects and rules, and no other values.
 
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::outcome::Outcome;
@@ -6,7 +6,7 @@ use roadstead_proto::domain::principal::ADMIN_TOKEN_NAME;
 use roadstead_proto::domain::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::domain::upstream::Origin;
 
-use crate::audit::record::ObjectLine;
+use crate::audit::record::{ObjectLine, RuleChanges};
 use crate::meta::snapshot::Snapshot;
 
 /// A change as the audit log records it.
@@ -17,12 +17,14 @@ pub(super) struct AuditedChange {
     pub(super) object: ObjectLine,
     /// The group that the object belongs to.
     pub(super) group: Option<GroupId>,
+    pub(super) rules: Option<RuleChanges>,
 }
 
 /// The kind of the object is the part of `action` before the dot.
 fn change(action: &'static str, id: Option<u64>, name: Option<&str>, group: Option<GroupId>) -> AuditedChange {
     let kind = action.split_once('.').map_or(action, |(kind, _)| kind);
-    AuditedChange { action, object: ObjectLine { kind: kind.to_owned(), id, name: name.map(str::to_owned) }, group }
+    let object = ObjectLine { kind: kind.to_owned(), id, name: name.map(str::to_owned) };
+    AuditedChange { action, object, group, rules: None }
 }
 
 /// Describes a connection test, of a stored upstream or of a new one. The target is recorded, because connection tests

@@ -35,8 +35,14 @@ async fn list(call: Call, CacheEntryQuery { search, reserved }: CacheEntryQuery)
     let upstream = call.upstream(&call.configuration().await?, call.id())?;
     let page = call.page;
     let per_page = usize::try_from(page.per_page).unwrap_or(limits::ENTRIES_PER_PAGE_MAX);
-    let query =
-        EntryQuery { upstream: upstream.id, search, reserved: reserved == Some(true), page: page.page, per_page };
+    let query = EntryQuery {
+        upstream: upstream.id,
+        repository: None,
+        search,
+        reserved: reserved == Some(true),
+        page: page.page,
+        per_page,
+    };
     let found = call.manage.entries(&query).await?;
     let extent = ListExtent { has_next: found.has_next, total: found.total };
     let sha1s = call.manage.file_sha1s.of(&found.entries).await;

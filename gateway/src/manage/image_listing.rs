@@ -1,29 +1,21 @@
 //! All cached images of a group with their sizes and pulls. Counting them reads every stored object, so the result is kept.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::ContentKind;
-use roadstead_proto::domain::epoch::Epoch;
 use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::object::ReferencedObject;
-use roadstead_proto::domain::registry::{GroupId, UpstreamId};
+use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::time::Timestamp;
-use tokio::time::Instant;
 
 use crate::adoption::pulls::{AccountPulls, team};
-use crate::cache::Cache;
 
 /// Most images of one listing, and most manifests that it finds by digest.
 const IMAGES_MAX: usize = 100_000;
 const MANIFESTS_MAX: usize = 200_000;
 /// Most counts by tag and by team of one listing.
 const PULL_ROWS_MAX: usize = 200_000;
-/// Rows of all kept listings, some 100 bytes each.
-const KEPT_ROWS_MAX: u64 = 1_000_000;
 
 /// A repository of an upstream.
 pub(super) type ImageKey = (RepositoryName, UpstreamId);
@@ -37,6 +29,8 @@ pub(super) struct ListedImage {
     last_used: (bool, Timestamp),
     pub(super) is_hardened: bool,
     pub(super) is_replaceable: bool,
+    /// When its last pull failed, unless it was used since.
+    pub(super) failed_at: Option<Timestamp>,
 }
 
 impl ListedImage {
@@ -54,7 +48,7 @@ pub(super) struct ImagePulls {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ImageListing {
+pub(crate) struct ImageListing {
     pub(super) images: BTreeMap<ImageKey, ListedImage>,
     /// Also of images that are not stored, or that come from upstreams of other groups.
     pub(super) pulls: HashMap<ImageKey, ImagePulls>,
@@ -63,11 +57,14 @@ pub(super) struct ImageListing {
     pull_rows: usize,
     pub(super) bytes: u64,
     pub(super) is_cut: bool,
+    /// The objects and rows of usage that were added, listed or not.
+    pub(super) rows_read: usize,
 }
 
 impl ImageListing {
     /// `hardened` has the listed upstreams, and whether each is hardened.
     pub(super) fn add_object(&mut self, object: &ReferencedObject, hardened: &HashMap<UpstreamId, bool>) {
+        self.rows_read += 1;
         let size = object.stored.size;
         let is_manifest = object.stored.kind == ContentKind::Manifest;
         let listed = object.references.iter().zip(&object.last_uses);
@@ -92,6 +89,7 @@ impl ImageListing {
 
     /// To be called after all objects were added.
     pub(super) fn add_pulls(&mut self, AccountPulls { image, account, counts }: &AccountPulls) {
+        self.rows_read += 1;
         let key = (image.repository.clone(), image.upstream);
         if let Some(listed) = self.images.get_mut(&key) {
             listed.pulls = listed.pulls.saturating_add(counts.pulls);
@@ -117,6 +115,17 @@ impl ImageListing {
         if let Some(pulls) = self.pulls.get_mut(key) {
             pulls.counterparts.insert(tag, counterpart);
         }
+    }
+
+    /// To be called after all pulls were added.
+    pub(super) fn add_failure(&mut self, key: &ImageKey, at: Timestamp) {
+        if let Some(listed) = self.images.get_mut(key).filter(|listed| listed.last_used() <= at) {
+            listed.failed_at = listed.failed_at.max(Some(at));
+        }
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.images.len() + self.manifests.len() + self.pull_rows
     }
 
     /// The images with a manifest whose digest begins with `start`, each with one such digest.
@@ -148,72 +157,6 @@ fn is_typing_error(name: &[u8], typed: &[u8]) -> bool {
     }
 }
 
-/// Signs of what a listing was counted from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ListingSource {
-    /// The number of changes that were made through this gateway.
-    pub(super) changes: u64,
-    /// The number of cache entries of each listed upstream.
-    pub(super) entries: Vec<(UpstreamId, Epoch, u64)>,
-}
-
-struct KeptListing {
-    listing: Arc<ImageListing>,
-    source: ListingSource,
-    counted_at: Instant,
-    took: Duration,
-}
-
-/// The last listing of each group. `None` stands for all groups.
-pub(crate) struct ImageListings {
-    kept: Cache<Option<GroupId>, Arc<KeptListing>>,
-    changes: AtomicU64,
-}
-
-impl ImageListings {
-    pub(crate) fn new() -> Self {
-        let weigh = |_: &Option<GroupId>, kept: &Arc<KeptListing>| {
-            let ImageListing { images, manifests, pull_rows, .. } = &*kept.listing;
-            u32::try_from(1 + images.len() + manifests.len() + pull_rows).unwrap_or(u32::MAX)
-        };
-        Self { kept: Cache::weighed(KEPT_ROWS_MAX, weigh), changes: AtomicU64::new(0) }
-    }
-
-    pub(super) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Relaxed)
-    }
-
-    /// Ends all listings, also those that are being counted.
-    pub(super) fn invalidate(&self) {
-        self.changes.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn get(&self, group: Option<GroupId>, source: &ListingSource) -> Option<Arc<ImageListing>> {
-        let kept = self.kept.get(&group).filter(|kept| kept.source.changes == source.changes)?;
-        let lifetime = lifetime(kept.took, kept.source.entries == source.entries);
-        (kept.counted_at.elapsed() < lifetime).then(|| Arc::clone(&kept.listing))
-    }
-
-    pub(super) fn keep(
-        &self,
-        group: Option<GroupId>,
-        listing: Arc<ImageListing>,
-        source: ListingSource,
-        took: Duration,
-    ) {
-        self.kept.insert(group, Arc::new(KeptListing { listing, source, counted_at: Instant::now(), took }));
-    }
-}
-
-/// A multiple of the time that the count took: a small cache is always current, and a large one is not counted all the time.
-fn lifetime(took: Duration, has_same_entries: bool) -> Duration {
-    if has_same_entries {
-        (took * 100).clamp(Duration::from_secs(1), Duration::from_secs(60))
-    } else {
-        (took * 10).min(Duration::from_secs(5))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -229,15 +172,6 @@ mod tests {
             ("ruby", false),
         ] {
             assert_eq!(is_typing_error(b"python", typed.as_bytes()), expected, "{typed}");
-        }
-    }
-
-    #[test]
-    fn new_entries_are_listed_within_five_seconds() {
-        for (took, has_same_entries, expected) in
-            [(2, false, 20), (2, true, 1000), (300, true, 30_000), (9000, false, 5000), (9000, true, 60_000)]
-        {
-            assert_eq!(lifetime(Duration::from_millis(took), has_same_entries), Duration::from_millis(expected));
         }
     }
 }

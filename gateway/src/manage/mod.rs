@@ -22,7 +22,8 @@
 //! | `links` | adds an upstream to a registry, moves it in the lookup order, removes it (A1 to A3) |
 //! | `entries` | lists and deletes cache entries (C1, C2) |
 //! | `file_sha1` | SHA-1s of listed cache entries: how long the list waits, how many are computed at once |
-//! | `image_listing` | the sizes and pulls of all cached images of a group; how long they are kept |
+//! | `image_listing` | the sizes and pulls of all cached images of a group |
+//! | `kept_counts` | how long that listing and the adoption report are kept; when they are counted in the background |
 //! | `cleanup` | shows and changes the cleanup policy of a group (P) |
 //! | `audited_changes` | the names of changes in the audit log, such as `upstream.update` (pure) |
 //! | `v1` | Roadstead's own API, one resource per file |
@@ -45,7 +46,8 @@ pub mod endpoint;
 mod entries;
 mod error;
 pub(crate) mod file_sha1;
-pub(crate) mod image_listing;
+mod image_listing;
+pub(crate) mod kept_counts;
 mod links;
 pub mod openapi;
 mod page;

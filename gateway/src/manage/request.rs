@@ -1,5 +1,6 @@
 //! The call that a handler receives: the caller, the parameters, and the operations that handlers share.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use http::Uri;
@@ -10,6 +11,7 @@ use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::refusal::Refusal;
 use roadstead_proto::domain::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::Upstream;
 use roadstead_proto::meta::MetaError;
 use serde::Serialize;
@@ -21,12 +23,13 @@ use super::error::ApiError;
 use super::page::{ListExtent, PageParams};
 use super::reply::Reply;
 use super::services::Manage;
-use crate::api::{self, GroupName};
-use crate::audit::record::{ChangeRecord, PrincipalLine};
+use crate::api::{self, GroupName, Time};
+use crate::audit::record::{ChangeRecord, PrincipalLine, RuleChanges};
 use crate::auth::AuthenticatedPrincipal;
 use crate::meta::snapshot::Snapshot;
 
 /// A call of the management API with verified credentials and parsed parameters.
+#[derive(Clone)]
 pub(super) struct Call {
     pub(super) manage: Arc<Manage>,
     pub(super) caller: AuthenticatedPrincipal,
@@ -79,6 +82,24 @@ impl Call {
         command: Command,
         open_shared_upstreams: bool,
     ) -> Result<(Outcome, Configuration), ApiError> {
+        self.propose(command, open_shared_upstreams, None).await
+    }
+
+    /// The same for a change whose record names the rules that it adds and removes.
+    pub(super) async fn change_rules(
+        &self,
+        command: Command,
+        rules: Option<RuleChanges>,
+    ) -> Result<(Outcome, Configuration), ApiError> {
+        self.propose(command, false, rules).await
+    }
+
+    async fn propose(
+        &self,
+        command: Command,
+        open_shared_upstreams: bool,
+        rules: Option<RuleChanges>,
+    ) -> Result<(Outcome, Configuration), ApiError> {
         let principal = self.caller.name();
         let before = self.manage.snapshots.current();
         let checked = Command::Within {
@@ -88,18 +109,33 @@ impl Call {
         };
         let applied = self.manage.meta.propose(checked).await;
         if !matches!(applied, Err(MetaError::Refused(_))) {
-            self.manage.image_listings.invalidate();
+            self.manage.changes.fetch_add(1, Ordering::Relaxed);
         }
         let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
-        self.record(described(&command, applied.as_ref().ok(), &before), outcome).await;
+        self.record(AuditedChange { rules, ..described(&command, applied.as_ref().ok(), &before) }, outcome).await;
         info!(request = ?self.request, principal.kind, principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
         let outcome = applied.map_err(|error| with_names(error, &before))?;
         Ok((outcome, self.manage.after_a_change().await?))
     }
 
+    /// Checks `if_updated_at` before `command` is proposed, and records a conflict as a refused change.
+    pub(super) async fn refuse_if_changed(
+        &self,
+        command: &Command,
+        expected: Option<&Time>,
+        updated_at: Option<Timestamp>,
+    ) -> Result<(), ApiError> {
+        let checked = check_unchanged(expected, updated_at);
+        if matches!(checked, Err(ApiError::Changed)) {
+            let attempt = described(command, None, &self.manage.snapshots.current());
+            self.record(attempt, Refusal::Changed.to_string()).await;
+        }
+        checked
+    }
+
     /// Records in the audit log what the caller did or tried to do.
     pub(super) async fn record(&self, what: AuditedChange, outcome: String) {
-        let AuditedChange { action, object, group } = what;
+        let AuditedChange { action, object, group, rules } = what;
         let record = ChangeRecord {
             at: self.manage.clock.now(),
             request: self.request.clone(),
@@ -107,7 +143,8 @@ impl Call {
             group: group.or_else(|| self.about.get().copied()),
             action: action.to_owned(),
             object,
-            fields: self.fields.clone(),
+            fields: self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect(),
+            rules,
             outcome,
         };
         self.manage.audit.change(record).await;
@@ -197,6 +234,15 @@ impl Call {
         extent: ListExtent,
     ) -> Result<Reply, ApiError> {
         Ok(Reply::json(&entries)?.with(page.headers(extent, &self.base, &self.uri)))
+    }
+}
+
+/// Checks the parameter `if_updated_at`. `updated_at` is `None` if the object no longer exists.
+pub(super) fn check_unchanged(expected: Option<&Time>, updated_at: Option<Timestamp>) -> Result<(), ApiError> {
+    match expected {
+        Some(expected) if Time::parse(expected.as_str()).is_none() => Err(ApiError::invalid("if_updated_at")),
+        Some(expected) if Time::parse(expected.as_str()) != updated_at => Err(ApiError::Changed),
+        _ => Ok(()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The services that handlers use, and reads of the metadata that also work without a quorum.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::configuration::Configuration;
@@ -13,8 +14,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::file_sha1::FileSha1s;
-use super::image_listing::ImageListings;
+use super::image_listing::ImageListing;
+use super::kept_counts::KeptCounts;
 use crate::adoption::tag_lists::TagLists;
+use crate::api::Adoption;
 use crate::audit::daily::DailyUsage;
 use crate::audit::log::AuditLog;
 use crate::audit::read::AuditReader;
@@ -57,6 +60,8 @@ pub struct Manage {
     pub(crate) stories: Arc<StoryLog>,
     /// Limits concurrent searches for stories, by the caller's group. Callers without a token count as one.
     pub(crate) story_searches: ConcurrencyLimits<Option<GroupId>>,
+    /// The metadata has no conditional change of the GitLab instance, so this gateway checks the condition under a lock.
+    pub(crate) gitlab_change: tokio::sync::Mutex<()>,
     pub(crate) session: Arc<Session>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) keyring: Arc<Keyring>,
@@ -74,7 +79,12 @@ pub struct Manage {
     /// The region whose object store is used.
     pub(crate) region: RegionId,
     pub(crate) file_sha1s: FileSha1s,
-    pub(crate) image_listings: ImageListings,
+    /// The number of changes that were made through this gateway.
+    pub(crate) changes: AtomicU64,
+    /// By group. `None` stands for all groups, here and below.
+    pub(crate) image_listings: KeptCounts<Option<GroupId>, ImageListing>,
+    /// By group, registry and number of days.
+    pub(crate) adoption_reports: KeptCounts<(Option<GroupId>, Option<u64>, u32), Adoption>,
     /// What this gateway knows about the object store.
     pub(crate) objects: Arc<StoredObjects>,
     pub(crate) scrubber: Arc<Scrubber>,
@@ -82,8 +92,8 @@ pub struct Manage {
     pub(crate) warm_up: Arc<WarmUp>,
     /// Cancelled when the gateway stops.
     pub(crate) draining: CancellationToken,
-    /// Limits concurrent connection tests, by the caller's group.
-    pub(crate) connection_tests: ConcurrencyLimits<GroupId>,
+    /// Limits concurrent connection tests, by the caller's group and whether it is a reader. Readers must not keep maintainers from saving an upstream.
+    pub(crate) connection_tests: ConcurrencyLimits<(GroupId, bool)>,
     /// Limits concurrent counts of the stored objects, which read all of them.
     pub(crate) storage_counts: ConcurrencyLimits<GroupId>,
     /// Limits concurrent reports that read weeks of the daily usage.

@@ -191,7 +191,8 @@ async fn test(call: &Call, target: Target) -> ConnectionTest {
         view.upstream.settings.name.clone_from(&saved.upstream.settings.name);
         view.label = Arc::clone(&saved.label);
     }
-    let turn = call.manage.connection_tests.take(&call.caller.group);
+    let key = (call.caller.group, call.caller.role == Role::Reader);
+    let turn = call.manage.connection_tests.take(&key);
     let (result, is_for_admins) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
         Ok(_turn) => connect(call, &view).await,
         Err(_) => {

@@ -20,6 +20,7 @@ use crate::api::{
     self, ConnectionFields, FullUpstreamFields, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery,
     UpstreamWithRegistries,
 };
+use crate::audit::record::RuleChanges;
 use crate::secret_parts;
 use crate::upstream::network::on_behalf_of;
 
@@ -229,8 +230,10 @@ pub(super) async fn amend(
     loop {
         let mut settings = settings(&upstream)?;
         settings.note_rotation(&upstream.settings, call.manage.clock.now());
+        let rules =
+            RuleChanges::between(upstream.settings.rules.as_slice(), settings.rules.as_slice(), ToString::to_string);
         let command = Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: Some(upstream.updated_at) };
-        match call.change(command).await {
+        match call.change_rules(command, rules).await {
             Ok((_, configuration)) => return Ok((call.upstream(&configuration, upstream.id.0)?, configuration)),
             Err(ApiError::Changed) if tries < CHANGE_TRIES_MAX => {
                 tries += 1;

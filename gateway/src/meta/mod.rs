@@ -13,3 +13,4 @@ pub mod signing_keys;
 pub mod snapshot;
 
 pub use client::GrpcMeta;
+pub(crate) use client::{NodeProbe, NodeProbes};

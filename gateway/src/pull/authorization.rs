@@ -71,6 +71,11 @@ impl PullAuthorizer {
         permit
     }
 
+    /// Whether the principal may pull from the registry at all, whichever image it asks for.
+    pub(super) fn has_access(&self, principal: &Principal, registry: RegistryId, head: &Parts) -> bool {
+        policy::may_pull_from(&self.snapshots.current(), principal, registry, self.anonymous_pull.applies(head))
+    }
+
     /// The permit of a download, which may run for long. `principal` is that of the permit.
     pub(super) fn ongoing(&self, permit: &Permit, principal: Option<&Principal>, head: &Parts) -> OngoingPermit {
         let principal = principal.cloned().unwrap_or(Principal::Anonymous);

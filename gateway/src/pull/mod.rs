@@ -156,7 +156,8 @@ impl Puller {
                 let mut running = PullStory::new(&self.stories, &pull, registry, request, started);
                 let result = self.pull(&pull, request, &mut principal, &mut running).await;
                 story = running.end(principal.as_ref(), result.as_ref().err());
-                audited_pull = principal.and_then(|principal| self.audited_pull(pull, principal, request, started));
+                audited_pull = principal
+                    .and_then(|principal| self.audited_pull(pull, principal, request, started, result.is_ok()));
                 result
             }
         };
@@ -204,6 +205,7 @@ impl Puller {
         principal: Principal,
         request: RequestHead<'_>,
         started: Instant,
+        has_succeeded: bool,
     ) -> Option<AuditedPull> {
         let operation = pull.operation.label();
         let reference = match pull.operation {
@@ -211,10 +213,12 @@ impl Puller {
             Operation::Blob(digest) => Reference::Digest(digest),
             Operation::Tags(_) | Operation::Referrers { .. } => return None,
         };
+        let registry = pull.registry.or(self.authorizer.mirror_registry)?;
         Some(AuditedPull {
             request: request.id.clone(),
+            has_access: has_succeeded || self.authorizer.has_access(&principal, registry, request.head),
             principal,
-            registry: pull.registry.or(self.authorizer.mirror_registry)?,
+            registry,
             repository: pull.repository,
             reference,
             operation,

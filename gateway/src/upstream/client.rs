@@ -24,6 +24,7 @@ use super::deadline::Deadline;
 use super::error::{UpstreamFault, transport_fault};
 use super::forbidden_address::{ForbiddenAddress, ReferredBy};
 use super::http_exchange::{HttpExchange, HttpRequest, HttpResponse};
+use super::rate_limit::RateLimitStatus;
 use super::token::{Authorization, UpstreamTokens};
 use super::traffic::RequestCounter;
 use crate::buffers::{Buffer, BufferBudget, BufferOwner};
@@ -127,6 +128,11 @@ impl UpstreamClient {
         self.breakers.is_closed(view, circuit)
     }
 
+    /// The last rate budget that the upstream has reported, unless its window has ended.
+    pub fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
+        self.breakers.rate_budget(view).filter(|budget| budget.is_valid(self.clock.monotonic()))
+    }
+
     /// Whether the rest of the upstream's rate budget is for clients.
     pub fn is_rate_budget_low(&self, view: &UpstreamView) -> bool {
         self.breakers.rate_budget(view).is_some_and(|budget| budget.is_low(self.clock.monotonic()))
@@ -134,8 +140,7 @@ impl UpstreamClient {
 
     /// Whether nothing is left of it.
     pub fn is_rate_budget_used_up(&self, view: &UpstreamView) -> bool {
-        let budget = self.breakers.rate_budget(view);
-        budget.is_some_and(|budget| budget.is_valid(self.clock.monotonic()) && budget.answer.remaining == 0)
+        self.rate_budget(view).is_some_and(|budget| budget.answer.remaining == 0)
     }
 
     /// Whether the circuit breaker refuses requests now.

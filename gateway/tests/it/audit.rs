@@ -168,6 +168,69 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
 }
 
 #[tokio::test]
+async fn only_admins_see_a_refused_pull_with_the_token_of_another_group() {
+    let (world, _) = with_image(World::closed().await, &[1000]).await;
+    let created = world.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
+    let Outcome::GroupCreated(group) = created else { panic!("no group: {created:?}") };
+    token(&world, 1, Role::Maintainer, "rst_ours").await;
+    token(&world, group.0, Role::Reader, "rst_theirs").await;
+    let refused = world.request(Method::GET, &manifest("a/b", "x"), &[("authorization", "Bearer rst_theirs")]).await;
+    assert_eq!(refused.status, 404);
+
+    for path in ["/api/v1/audit", "/api/v1/activity"] {
+        let sees_it =
+            async |reader| String::from_utf8_lossy(&api(&world, reader, path).await.body).contains("rst_theirs");
+        eventually("the admin sees the pull", async || sees_it(ADMIN).await).await;
+        assert!(!sees_it("rst_ours").await, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn maintainers_see_the_pulls_of_another_group_from_their_open_registry() {
+    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let created = world.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
+    let Outcome::GroupCreated(group) = created else { panic!("no group: {created:?}") };
+    token(&world, 1, Role::Maintainer, "rst_ours").await;
+    token(&world, group.0, Role::Reader, "rst_theirs").await;
+    for (tag, status) in [("x", 200), ("absent", 404)] {
+        let answer = world.request(Method::GET, &manifest("a/b", tag), &[("authorization", "Bearer rst_theirs")]).await;
+        assert_eq!(answer.status, status);
+    }
+    assert!(records(&world, "kind=pull", 2).await.iter().all(|record| record["group_id"] == 1));
+    for path in ["/api/v1/audit", "/api/v1/activity"] {
+        let sees_it =
+            async || String::from_utf8_lossy(&api(&world, "rst_ours", path).await.body).contains("rst_theirs");
+        eventually("the maintainer sees the pulls", sees_it).await;
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_rules_names_the_first_ten_that_it_adds_and_removes() {
+    let (world, _) = with_image(World::start().await, &[1000]).await;
+    for numbers in [0..2, 1..14] {
+        let rules: Vec<Value> =
+            numbers.map(|number| json!({"effect": "deny", "image": format!("a{number}")})).collect();
+        let request = reqwest::Client::new().put(format!("{}/api/v1/upstreams/1/rules", world.base()));
+        let request = request.header("private-token", ADMIN).body(json!({"rules": rules}).to_string());
+        assert_eq!(request.send().await.unwrap().status(), 200);
+    }
+    let added: Vec<String> = (2..12).map(|number| format!("deny a{number}")).collect();
+    let found_records = records(&world, "kind=change", 2).await;
+    assert_eq!(found_records[0]["rules"], json!({"added": added, "removed": ["deny a0"], "more": 2}));
+}
+
+#[tokio::test]
+async fn a_change_that_is_refused_because_of_an_earlier_one_is_recorded() {
+    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let body = json!({"rules": [], "if_updated_at": "2001-01-01T00:00:00.000Z"});
+    let request = reqwest::Client::new().put(format!("{}/api/v1/upstreams/1/rules", world.base()));
+    assert_eq!(request.header("private-token", ADMIN).body(body.to_string()).send().await.unwrap().status(), 400);
+    let found_records = records(&world, "kind=change", 1).await;
+    assert_eq!(found_records[0]["action"], "upstream.update");
+    assert_eq!(found_records[0]["outcome"], "it was changed by another request: read it again and retry");
+}
+
+#[tokio::test]
 async fn a_change_is_recorded_without_the_values() {
     let (world, _) = with_image(World::start().await, &[1000]).await;
     let path = "/api/v4/virtual_registries/container/registries/1/upstreams";

@@ -220,7 +220,8 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
         world.upstreams[1].push("a", tag, &public);
     }
     world.upstreams[0].set_faults([Fault::status(404, "NAME_UNKNOWN")]);
-    let query = EntryQuery { upstream: UpstreamId(1), search: None, reserved: false, page: 1, per_page: 1 };
+    let query =
+        EntryQuery { upstream: UpstreamId(1), repository: None, search: None, reserved: false, page: 1, per_page: 1 };
     let is_listed = async || world.meta.entries(&query, Consistency::Local).await.unwrap().total == Some(2);
     eventually("its entries are listed", is_listed).await;
     let list = world.get("a/tags/list").await;

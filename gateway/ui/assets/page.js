@@ -62,6 +62,29 @@ on("submit", "form", (_, { submitter }) => {
     submitter.textContent = submitter.dataset.busy;
   }, 300);
 });
+/** While the next page is late, the headings and rows of this one stand, and its numbers are grey blocks. */
+function showLate(isLate) {
+  const main = document.getElementById("main");
+  main.ariaBusy = isLate ? "true" : null;
+  for (const block of main.querySelectorAll(".late")) block.replaceWith(...block.childNodes);
+  if (!isLate) return;
+  for (const element of main.querySelectorAll("h1, .answer p, td.n, dd")) {
+    const block = Object.assign(document.createElement("span"), { className: "late" });
+    block.append(...element.childNodes);
+    element.append(block);
+  }
+}
+let lateTimer;
+function endLate() {
+  clearTimeout(lateTimer);
+  showLate(false);
+}
+globalThis.navigation?.addEventListener("navigate", ({ destination, downloadRequest, formData, signal }) => {
+  if (destination.sameDocument || downloadRequest !== null || formData) return;
+  lateTimer = setTimeout(showLate, 300, true);
+  signal.addEventListener("abort", endLate);
+});
+addEventListener("pagehide", endLate);
 addEventListener("pageshow", () => {
   for (const button of document.querySelectorAll("[data-idle]")) {
     button.ariaBusy = null;

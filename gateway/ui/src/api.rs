@@ -1,6 +1,7 @@
 //! Calls to the management API, within the process.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -23,8 +24,9 @@ pub const V4: &str = "/api/v4/virtual_registries/container";
 /// Headers that tell the API at which address the browser reaches the gateway, and through which proxies.
 const PASSED_HEADERS: [&str; 5] = ["host", "forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
 
-/// Lists of settings are read up to 2,000 entries.
-const LIST_PAGES_MAX: u32 = 20;
+/// A list is read at once up to this many entries. [`List::rows`] reads the others.
+const LIST_MAX: usize = 2000;
+const PER_PAGE: usize = 100;
 
 /// The management API as one visitor calls it. Its audit records have the address and the request ID of the browser.
 #[derive(Clone)]
@@ -47,6 +49,35 @@ impl<T> Paged<T> {
     /// A header such as `x-total` or `x-next-page`.
     pub fn number(&self, header: &str) -> Option<u64> {
         self.headers.get(header)?.to_str().ok()?.parse().ok()
+    }
+}
+
+/// The first 2,000 entries of a list, which the caller may sort.
+pub struct List<T> {
+    pub entries: Vec<T>,
+    pub total: usize,
+    path: &'static str,
+    query: Fields,
+}
+
+impl<T: Clone + DeserializeOwned> List<T> {
+    pub fn is_complete(&self) -> bool {
+        self.entries.len() >= self.total
+    }
+
+    /// The rows of one page of a table. Its size must divide that of the API's pages.
+    pub async fn rows(&self, api: &Api, rows: Range<usize>) -> Result<Vec<T>> {
+        if let Some(entries) = self.entries.get(rows.clone()) {
+            return Ok(entries.to_vec());
+        }
+        let page: Vec<T> = api.get(&self.page(rows.start / PER_PAGE + 1)).await?;
+        Ok(page.into_iter().skip(rows.start % PER_PAGE).take(rows.len()).collect())
+    }
+}
+
+impl<T> List<T> {
+    fn page(&self, number: usize) -> String {
+        self.query.clone().with("per_page", PER_PAGE).with("page", number).link(self.path)
     }
 }
 
@@ -95,19 +126,25 @@ impl Api {
         Ok(Paged { headers: response.headers().clone(), entries: parse(response).await? })
     }
 
-    /// All pages of a list.
-    pub async fn list<T: DeserializeOwned>(&self, path: &str, query: Fields) -> Result<Vec<T>> {
-        let query = query.with("per_page", 100);
-        let mut entries = Vec::new();
-        for number in 1..=LIST_PAGES_MAX {
-            let page = self.page(&query.clone().with("page", number).link(path)).await?;
+    /// The first 2,000 entries of a list.
+    pub async fn list<T: DeserializeOwned>(&self, path: &'static str, query: Fields) -> Result<Vec<T>> {
+        Ok(self.long_list(path, query).await?.entries)
+    }
+
+    /// For a table that leads to all entries.
+    pub async fn long_list<T: DeserializeOwned>(&self, path: &'static str, query: Fields) -> Result<List<T>> {
+        let mut list = List { entries: Vec::new(), total: 0, path, query };
+        for number in 1..=LIST_MAX / PER_PAGE {
+            let page = self.page(&list.page(number)).await?;
             let is_last = page.number("x-next-page").is_none();
-            entries.extend(page.entries);
+            let total = page.number("x-total").and_then(|total| total.try_into().ok());
+            list.entries.extend(page.entries);
+            list.total = total.unwrap_or(list.entries.len());
             if is_last {
                 break;
             }
         }
-        Ok(entries)
+        Ok(list)
     }
 
     /// Sends JSON, and reads the answer. `IgnoredAny` accepts every answer.
@@ -158,4 +195,42 @@ async fn read(response: Response) -> Result<Bytes> {
 async fn parse<T: DeserializeOwned>(response: Response) -> Result<T> {
     let body = read(response).await?;
     serde_json::from_slice(if body.is_empty() { b"null" } else { &body }).map_err(PageError::internal)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::response::IntoResponse as _;
+
+    use super::*;
+
+    /// An API whose list has the numbers below this one.
+    struct Numbers(usize);
+
+    #[async_trait::async_trait]
+    impl RequestHandler for Numbers {
+        async fn answer(&self, request: IncomingRequest) -> Response {
+            let page: usize = Fields::parse(request.head.uri.query().unwrap().as_bytes()).parsed("page").unwrap();
+            let numbers: Vec<usize> = ((page - 1) * PER_PAGE..self.0.min(page * PER_PAGE)).collect();
+            let next = if page * PER_PAGE < self.0 { (page + 1).to_string() } else { String::new() };
+            let headers = [("x-total", self.0.to_string()), ("x-next-page", next)];
+            (headers, serde_json::to_string(&numbers).unwrap()).into_response()
+        }
+    }
+
+    #[tokio::test]
+    async fn the_rows_after_the_first_two_thousand_are_read_from_the_api() {
+        let api = Api {
+            handler: Arc::new(Numbers(2152)),
+            headers: HeaderMap::new(),
+            extensions: Extensions::new(),
+            request_id: HeaderValue::from_static("-"),
+            client: IpAddr::from([127, 0, 0, 1]),
+            authorized: Authorized::default(),
+        };
+        let list: List<usize> = api.long_list("/numbers", Fields::default()).await.unwrap();
+        assert_eq!((list.entries.len(), list.total, list.is_complete()), (2000, 2152, false));
+        for rows in [1950..2000, 2000..2050, 2050..2100, 2150..2152] {
+            assert_eq!(list.rows(&api, rows.clone()).await.unwrap(), rows.collect::<Vec<_>>());
+        }
+    }
 }

@@ -3,7 +3,10 @@
 use askama::Template;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use roadstead_proto::domain::refusal::Refusal;
 use serde_json::Value;
+
+pub const RULES_CONFLICT: &str = "Your change was not saved, because another one was made at the same time. Check the current rules below, and repeat it.";
 
 /// An error of the management API, or of a page.
 #[derive(Debug, Clone, Template)]
@@ -49,6 +52,11 @@ impl PageError {
         // The status and its reason come first: `503 Service Unavailable: the metadata nodes …`.
         let text = body["message"].as_str().unwrap_or_default();
         Self::new(status, text.split_once(": ").map_or("", |(_, cause)| cause))
+    }
+
+    /// Whether the API refused a change because its `if_updated_at` was out of date.
+    pub fn is_conflict(&self) -> bool {
+        self.message == Refusal::Changed.to_string()
     }
 
     pub fn title(&self) -> &'static str {

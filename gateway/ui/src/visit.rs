@@ -89,7 +89,7 @@ impl Visit {
 
     /// Also finds an upstream that another group shares.
     pub async fn upstream(&self, id: u64) -> Result<FullUpstream> {
-        self.upstreams().await?.into_iter().find(|upstream| upstream.common.id == id).ok_or_else(PageError::not_found)
+        self.api.get(&format!("/api/v1/upstreams/{id}")).await
     }
 
     /// Refuses the form of an object that the visitor cannot change.

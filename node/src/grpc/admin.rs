@@ -159,7 +159,8 @@ impl Admin for Service {
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        self.admit_admin(&request)?;
+        // Gateways show the status in the management API. It changes nothing.
+        self.guard.admit(&request, &[ProcessRole::Admin, ProcessRole::Node, ProcessRole::Gateway])?;
         let status =
             if request.get_ref().local { self.node.own_status().await } else { self.node.group_status().await };
         Ok(Response::new(status))

@@ -5,7 +5,7 @@
 //! | `meta` | reads, proposals and watches; how long a member that is behind tries to catch up | gateways |
 //! | `lease` | session keep-alives, and waits for the release of a lease | gateways |
 //! | `raft` | log entries, votes, snapshots, joining the group; refuses messages of other groups | nodes |
-//! | `admin` | changes of the group, status, backup; forwards calls to the leader | admins, forwarding nodes |
+//! | `admin` | changes of the group, status, backup; forwards calls to the leader | admins, forwarding nodes; gateways only for the status |
 //! | `export` | – | streams the metadata as a snapshot file, for backups through `admin` |
 //!
 //! This file decides how long calls in progress may take when the server stops. How a certificate proves a role is decided in

@@ -39,7 +39,9 @@ async fn each_role_may_call_only_the_services_that_it_needs() {
         let refused = |code: Option<Code>| code == Some(Code::PermissionDenied);
         assert_eq!(refused(greeting.err().map(|status| status.code())), !raft_allowed, "raft by {role}");
         let status = AdminClient::new(channel.clone()).status(admin::StatusRequest { local: true }).await;
-        assert_eq!(refused(status.err().map(|status| status.code())), !admin_allowed, "admin by {role}");
+        assert!(status.is_ok(), "status by {role}");
+        let removal = AdminClient::new(channel.clone()).remove_node(admin::RemoveNodeRequest { node: 9 }).await;
+        assert_eq!(refused(removal.err().map(|status| status.code())), !admin_allowed, "admin by {role}");
         let proposal = MetaClient::new(channel.clone()).propose(meta::Proposal::default()).await;
         assert_eq!(refused(proposal.err().map(|status| status.code())), !meta_allowed, "proposals by {role}");
         let session = LeasesClient::new(channel).keep_alive(meta::KeepAliveRequest::default()).await;

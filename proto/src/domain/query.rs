@@ -169,6 +169,8 @@ pub struct TokenView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryQuery {
     pub upstream: UpstreamId,
+    /// Reads only the rows of this repository. Nodes of the previous version ignore it, so set `search` too, and check the result.
+    pub repository: Option<RepositoryName>,
     /// A substring of the relative path, with or without a leading slash; case is ignored.
     pub search: Option<String>,
     /// Lists the reserved tags instead, by name: those of earlier epochs, which keep lower upstreams from delivering the name.

@@ -1,7 +1,7 @@
 //! The story of a request that failed, was slow or met a fault: its steps, its cause, and how it is searched.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -165,6 +165,9 @@ pub struct StoryQuery {
     pub client: Option<IpAddr>,
     pub cause: Option<Cause>,
     pub clues: Clues,
+    /// Only failed requests from this time on, and of those for one tag or digest only the last. Other stories are not read.
+    /// Nodes of the previous version ignore it.
+    pub last_failures_since: Option<Timestamp>,
     pub now: Timestamp,
     pub limit: usize,
 }
@@ -205,6 +208,11 @@ impl FoundStories {
         self.stories.sort_by_key(|story| Reverse(story.at));
         // A gateway may still have a story that the metadata has just stored.
         self.stories.dedup_by(|one, other| (one.at, &one.request_id) == (other.at, &other.request_id));
+        if query.last_failures_since.is_some() {
+            let mut seen = HashSet::new();
+            self.stories
+                .retain(|story| seen.insert((story.registry, story.repository.clone(), story.reference.clone())));
+        }
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 }
@@ -214,6 +222,7 @@ impl StoryQuery {
         self.group.is_none_or(|group| story.group == Some(group))
             && self.account.as_ref().is_none_or(|account| *account == story.account)
             && self.client.is_none_or(|client| client == story.client)
+            && self.last_failures_since.is_none_or(|since| story.has_failed && story.at >= since)
             && self.now.since(story.at) <= STORY_KEPT
     }
 }

@@ -89,13 +89,32 @@ fn remove(context: &mut Context<'_>, series: &[u8], key: &[u8], value: &[u8]) ->
 pub(super) fn search(rows: &dyn Rows, query: &StoryQuery) -> Result<FoundStories, RowsError> {
     let prefix = query.group.map(|group| id_key(group.0).to_vec()).unwrap_or_default();
     let mut found = FoundStories::default();
-    let mut after = None;
+    let Some(since) = query.last_failures_since else {
+        search_range(rows, query, &prefix, None, &mut found)?;
+        return Ok(found);
+    };
+    for (series, _) in rows.scan(Table::StorySpace, &prefix, None, usize::MAX)? {
+        let has_failed = series.last() == Some(&u8::from(true));
+        if has_failed {
+            search_range(rows, query, &series, Some([&series[..], &id_key(since.0)].concat()), &mut found)?;
+        }
+    }
+    Ok(found)
+}
+
+fn search_range(
+    rows: &dyn Rows,
+    query: &StoryQuery,
+    prefix: &[u8],
+    mut after: Option<Vec<u8>>,
+    found: &mut FoundStories,
+) -> Result<(), RowsError> {
     loop {
-        let mut chunk = rows.scan(Table::Stories, &prefix, after.as_deref(), SEARCHED_AT_ONCE)?;
+        let mut chunk = rows.scan(Table::Stories, prefix, after.as_deref(), SEARCHED_AT_ONCE)?;
         let stories: Result<Vec<_>, _> = chunk.iter().map(|(_, value)| Story::decode(value)).collect();
         found.search(query, stories.map_err(RowsError::new)?);
         if chunk.len() < SEARCHED_AT_ONCE {
-            return Ok(found);
+            return Ok(());
         }
         after = chunk.pop().map(|(key, _)| key);
     }

@@ -1,7 +1,7 @@
 //! The list of cache entries: domain ↔ protobuf. Only sent, never stored.
 
 use super::codec::{DecodeError, Record};
-use super::fields::{count, digest, entry_from, entry_to, kind_from, kind_to, required, sha1_from};
+use super::fields::{count, digest, entry_from, entry_to, kind_from, kind_to, repository, required, sha1_from};
 use super::pb::meta::v1 as pb;
 use crate::domain::entry::{CachedEntry, ContentAccess, Usage};
 use crate::domain::epoch::Epoch;
@@ -16,6 +16,7 @@ impl Record for EntryQuery {
     fn to_message(&self) -> pb::EntryQuery {
         pb::EntryQuery {
             upstream: self.upstream.0,
+            repository: self.repository.as_ref().map(ToString::to_string),
             search: self.search.clone(),
             reserved: self.reserved,
             page: self.page,
@@ -26,6 +27,7 @@ impl Record for EntryQuery {
     fn from_message(m: pb::EntryQuery) -> Result<Self, DecodeError> {
         Ok(Self {
             upstream: UpstreamId(m.upstream),
+            repository: m.repository.map(|name| repository(&name, "EntryQuery")).transpose()?,
             search: m.search,
             reserved: m.reserved,
             page: m.page,

@@ -94,6 +94,7 @@ impl Record for StoryQuery {
             client: self.client.map(|client| client.to_string()),
             cause: self.cause.map(|cause| cause.name().to_owned()),
             clues: self.clues.to_string(),
+            last_failures_since: self.last_failures_since.map(|since| since.0),
             now: self.now.0,
             limit: self.limit as u64,
         }
@@ -106,6 +107,7 @@ impl Record for StoryQuery {
             client: parsed(m.client, "StoryQuery", "client")?,
             cause: m.cause.as_deref().map(Cause::from_name),
             clues: Clues::of(&m.clues),
+            last_failures_since: m.last_failures_since.map(Timestamp),
             now: Timestamp(m.now),
             limit: count(m.limit),
         })

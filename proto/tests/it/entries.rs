@@ -442,7 +442,8 @@ fn a_page_has_at_most_a_hundred_entries() {
     for number in 0..=limits::ENTRIES_PER_PAGE_MAX as u64 {
         world.pull(&by_digest(UPSTREAM, "a", &number.to_be_bytes()), &number.to_be_bytes(), BLOB);
     }
-    let query = EntryQuery { upstream: UPSTREAM, search: None, reserved: false, page: 1, per_page: 5_000 };
+    let query =
+        EntryQuery { upstream: UPSTREAM, repository: None, search: None, reserved: false, page: 1, per_page: 5_000 };
     let page = read::entries(&world.rows, &query).unwrap();
     assert_eq!((page.entries.len(), page.has_next), (limits::ENTRIES_PER_PAGE_MAX, true));
 }

@@ -21,6 +21,25 @@ fn find(world: &World, request_id: &str) -> Option<Story> {
 }
 
 #[test]
+fn the_last_failures_are_one_recent_story_for_each_tag() {
+    let mut world = World::new();
+    world.now = Timestamp(10_000);
+    let stories = vec![
+        Story { repository: "library/old".parse().ok(), ..Story::sample("too-old", Timestamp(1)) },
+        Story { repository: "library/other".parse().ok(), ..Story::sample("other", Timestamp(2)) },
+        Story::sample("earlier", Timestamp(3)),
+        Story { cause: Cause::Rule, ..Story::sample("last", Timestamp(4)) },
+        Story { has_failed: false, ..Story::sample("served", Timestamp(5)) },
+    ];
+    world.propose(Command::RecordStories(stories)).unwrap();
+    let search =
+        StoryQuery { last_failures_since: Some(Timestamp(2)), now: world.now, limit: 10, ..StoryQuery::default() };
+    let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
+    let QueryResponse::Stories(found) = response else { panic!("{response:?}") };
+    assert_eq!(found.stories.iter().map(|story| story.request_id.as_str()).collect::<Vec<_>>(), ["last", "other"]);
+}
+
+#[test]
 fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
     let mut world = World::new();
     world.now = Timestamp(10_000);

@@ -249,7 +249,7 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
                 Some(rules) => {
                     own_upstream(api, &upstream.id.to_string()).await?;
                     let action = format!("replace the rules of upstream {upstream}");
-                    api.change(action, Method::PUT, &path, &RuleList { rules }).await?
+                    api.change(action, Method::PUT, &path, &RuleList { rules, if_updated_at: None }).await?
                 }
             })
         }

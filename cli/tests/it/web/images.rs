@@ -27,6 +27,16 @@ async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_list_has_a_column_of_tags_and_no_filter_without_images() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+    let html = Visitor::admin(&world, &roadstead).await.open("/ui/images").await.html;
+    assert!(html.contains("Pulled tags") && !html.contains("only=failing") && !html.contains("Denied"), "{html}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reader_can_neither_purge_nor_download() {
     let world = World::new().await;
     let roadstead = world.start();

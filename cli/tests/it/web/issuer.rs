@@ -14,15 +14,20 @@ use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
 use roadstead_loadtest::content::digest_of;
 use roadstead_proto::domain::digest::encode_hex;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use url::form_urlencoded;
 
 pub(super) const CLIENT_ID: &str = "web";
 pub(super) const CLIENT_SECRET: &str = "the-secret-of-the-client";
+/// The token endpoint never answers a request with this code.
+pub(super) const UNANSWERED_CODE: &str = "unanswered";
 
 type Parameters = HashMap<String, String>;
 
 pub(super) struct Issuer {
     pub(super) url: String,
+    /// The number of requests with [`UNANSWERED_CODE`].
+    pub(super) unanswered: watch::Sender<usize>,
     key: KeyPair,
     /// By code: the authorization request, and the ID token.
     grants: Mutex<HashMap<String, (Parameters, String)>>,
@@ -39,7 +44,7 @@ impl Issuer {
             "issuer": url, "jwks_uri": format!("{url}/keys"),
             "authorization_endpoint": format!("{url}/authorize"), "token_endpoint": format!("{url}/token"),
         });
-        let issuer = Arc::new(Self { url, key, grants: Mutex::default() });
+        let issuer = Arc::new(Self { url, unanswered: watch::Sender::new(0), key, grants: Mutex::default() });
         let router: Router = Router::new()
             .route("/.well-known/openid-configuration", get(move || async move { Json(discovery) }))
             .route("/keys", get(move || async move { Json(keys) }))
@@ -81,6 +86,10 @@ async fn token(State(issuer): State<Arc<Issuer>>, headers: HeaderMap, form: Stri
     let expected = format!("Basic {}", STANDARD.encode(format!("{CLIENT_ID}:{CLIENT_SECRET}")));
     assert_eq!(headers["authorization"], expected.as_str());
     let form = parameters(&form);
+    if form["code"] == UNANSWERED_CODE {
+        issuer.unanswered.send_modify(|count| *count += 1);
+        return std::future::pending().await;
+    }
     let grant = issuer.grants.lock().unwrap().remove(&form["code"]);
     let grant = grant.filter(|(request, _)| {
         let challenge = encode_hex(&URL_SAFE_NO_PAD.decode(&request["code_challenge"]).unwrap());

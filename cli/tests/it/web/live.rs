@@ -75,21 +75,23 @@ async fn a_stream_ends_when_its_visitor_signs_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_gets_few_time_zones_and_does_not_take_the_streams_of_a_maintainer() {
+async fn a_reader_gets_few_time_zones_and_does_not_take_the_streams_of_others() {
     let world = World::new().await;
     let roadstead = world.start();
     let mut reader = Visitor::with_role(&world, &roadstead, "reader").await;
     let session = reader.cookie.clone();
     let mut streams = Vec::new();
-    for zone in 0..7 {
+    for zone in 1..5 {
         reader.cookie = format!("{session}; roadstead-zone={zone}");
         streams.push(open_stream(&reader).await);
     }
 
-    read_until(&mut streams[5], "No pull").await;
-    read_until(&mut streams[6], "event: full").await;
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
-    read_until(&mut open_stream(&maintainer).await, "No pull").await;
+    read_until(&mut streams[2], "No pull").await;
+    read_until(&mut streams[3], "event: full").await;
+    for (name, role) in [("colleague", "reader"), ("maintainer", "maintainer")] {
+        let other = Visitor::named(&world, &roadstead, name, role).await;
+        read_until(&mut open_stream(&other).await, "No pull").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,4 +119,5 @@ async fn the_cluster_page_names_the_leader_and_a_node_that_does_not_answer() {
     let page = Visitor::sign_in(&cluster.world, &gateway, TOKEN).await.open("/ui/cluster").await;
     assert_eq!(page.headline(), "The node 127.0.0.1:1 does not answer.");
     assert!(page.html.contains("<b>leader</b>") && page.html.contains("the authority of the cluster"), "{}", page.html);
+    assert!(page.html.contains("Changes need the only voter"), "{}", page.html);
 }

@@ -8,6 +8,7 @@ mod protection;
 mod registries;
 mod settings;
 mod sign_in;
+mod upstreams;
 
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
 use reqwest::{Client, Method, RequestBuilder};
@@ -45,7 +46,11 @@ impl Visitor {
 
     /// Signs in with a new token of the first group, which is named like its role.
     async fn with_role(world: &World, roadstead: &Roadstead, role: &str) -> Self {
-        let request = world.client.post(format!("{}/api/v1/tokens?name={role}&role={role}&group_id=1", roadstead.url));
+        Self::named(world, roadstead, role, role).await
+    }
+
+    async fn named(world: &World, roadstead: &Roadstead, name: &str, role: &str) -> Self {
+        let request = world.client.post(format!("{}/api/v1/tokens?name={name}&role={role}&group_id=1", roadstead.url));
         let answer = request.bearer_auth(world.admin_token()).send().await.unwrap().text().await.unwrap();
         let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
         Self::sign_in(world, roadstead, answer["token"].as_str().unwrap()).await

@@ -2,6 +2,8 @@
 
 use reqwest::Method;
 use reqwest::header::{ACCEPT, CONTENT_SECURITY_POLICY, COOKIE, ORIGIN};
+use roadstead_loadtest::registry::{Config, Effect, Fault, Upstream};
+use tokio::task::JoinSet;
 
 use super::{Page, Visitor};
 use crate::world::{TAG, World};
@@ -92,4 +94,42 @@ async fn markup_in_names_is_shown_as_text_under_a_strict_policy() {
         assert!(!response.text().await.unwrap().contains("<marquee"), "{page}");
     }
     assert!(admin.open("/ui/registries/1").await.html.contains("marquee"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_runs_at_most_four_downloads_from_pages() {
+    const IMAGE: &str = "/ui/images/library/demo:1?registry=1";
+    let world = World::new().await;
+    let roadstead = world.start();
+    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
+    world.upstream.set_faults([Fault::new(Effect::Hold)]);
+
+    let mut downloads: JoinSet<Page> = (0..5).map(|_| Page::of(maintainer.form(IMAGE, &[]))).collect();
+    let refused = downloads.join_next().await.unwrap().unwrap();
+    assert!(refused.status == 503 && refused.html.contains("Too many downloads"), "{}", refused.html);
+
+    world.upstream.set_faults([]);
+    world.upstream.release();
+    assert!(downloads.join_all().await.iter().all(|page| page.status == 303));
+    assert_eq!(maintainer.send(IMAGE, &[]).await.status, 303);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_password_is_not_sent_to_a_changed_address() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let send = async |url: &str, password: &str, action: &str| {
+        let times = [("validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let fields = [("name", "local"), ("url", url), ("username", "me"), ("password", password), ("action", action)];
+        admin.send("/ui/upstreams/1", &[&fields[..], &times[..]].concat()).await
+    };
+    assert_eq!(send(&world.upstream.url(), "hunter2", "force").await.status, 303);
+
+    let other = Upstream::start(Config::default()).await.unwrap();
+    for action in ["test", "save", "force"] {
+        let page = send(&other.url(), "", action).await;
+        assert!(page.html.contains("be blank"), "{action}: {}", page.html);
+    }
+    assert_eq!(other.counters().total(), 0);
 }

@@ -1,6 +1,10 @@
 //! Registries, their upstreams, rules and warm-ups.
 
+use reqwest::header::SET_COOKIE;
+use tokio::task::JoinSet;
+
 use super::Visitor;
+use crate::process::{TIMEOUT, command};
 use crate::world::{TAG, World};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,6 +40,43 @@ async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_re
 
     admin.send("/ui/upstreams/1/rules/delete", &[rule, ("confirmed", "yes")]).await;
     world.pull(&roadstead, TAG).await;
+    let deleted = async { while !admin.open("/ui/audit").await.html.contains("Deletes “deny library/demo”.") {} };
+    tokio::time::timeout(TIMEOUT, deleted).await.expect("the audit log names the deleted rule");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_of_simultaneous_rules_is_saved_or_reported_as_not_saved() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
+
+    for (page, field) in [("/ui/upstreams/1", "rule"), ("/ui/settings/gitlab", "project")] {
+        let add = |number| {
+            let name = format!("team-{number}");
+            let sent = admin.form(&format!("{page}/rules"), &[(field, name.as_str()), ("confirmed", "yes")]).send();
+            async move { (name, sent.await.unwrap()) }
+        };
+        let answers = (0..8).map(add).collect::<JoinSet<_>>().join_all().await;
+        let html = admin.open(page).await.html;
+        for (name, answer) in answers {
+            let notice = answer.headers()[SET_COOKIE].to_str().unwrap();
+            assert_eq!(html.contains(&name), !notice.contains("not%20saved"), "{name}: {notice}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_registry_has_the_files_that_client_config_prints() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let page = Visitor::admin(&world, &roadstead).await.open("/ui/registries/1").await.html.replace("&#34;", "\"");
+
+    for client in ["containerd", "podman"] {
+        let args = ["client-config", client, "--url", &roadstead.url, "--registry", "1"];
+        let file = String::from_utf8(command(&world.path(""), &args).output().unwrap().stdout).unwrap();
+        assert!(!file.is_empty() && page.contains(&format!("<pre>{}", file.trim_end())), "{file}\n{page}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

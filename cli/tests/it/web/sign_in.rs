@@ -1,12 +1,15 @@
 //! Sign-in by token, by the link of the first start and by OpenID Connect, and sign-out.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use reqwest::header::{CONTENT_TYPE, LOCATION, SET_COOKIE};
-use reqwest::{Method, RequestBuilder};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
-use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer};
+use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer, UNANSWERED_CODE};
 use super::{Page, Visitor};
 use crate::process::Roadstead;
 use crate::world::World;
@@ -104,6 +107,22 @@ async fn a_failed_sign_in_says_why() {
     assert_eq!(victim.open(&callback).await.headline(), "This sign-in has expired.");
     begin(&mut victim).await;
     assert_eq!(victim.open(&callback).await.headline(), "This sign-in has expired.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_sign_ins_of_one_client_do_not_delay_that_of_another() {
+    let (world, issuer, roadstead) = with_provider().await;
+    let mut attacker = stranger(&world, &roadstead);
+    let callback = issuer.authorize(&begin(&mut attacker).await, ada());
+    let invented = format!("{}&code={UNANSWERED_CODE}", callback.split_once("&code=").unwrap().0);
+    let _running: JoinSet<_> = (0..20).map(|_| attacker.request(Method::GET, &invented).send()).collect();
+    issuer.unanswered.subscribe().wait_for(|count| *count >= 2).await.unwrap();
+
+    let elsewhere = Client::builder().no_proxy().redirect(Policy::none()).local_address(IpAddr::from([127, 0, 0, 2]));
+    let mut visitor = Visitor { client: elsewhere.build().unwrap(), ..stranger(&world, &roadstead) };
+    let callback = issuer.authorize(&begin(&mut visitor).await, ada());
+    assert_eq!(follow(visitor.request(Method::GET, &callback), &mut visitor).await, PAGE);
+    assert_eq!(*issuer.unanswered.borrow(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

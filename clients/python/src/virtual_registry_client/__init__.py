@@ -12,6 +12,7 @@ module         contents
 client         `VirtualRegistryClient`, the client of both APIs
 virtual        methods of `/api/v4`: registries, upstreams, cache entries, cleanup
 additions      methods of `/api/v1`: settings, rules, tokens, audit log, usage
+state          methods of `/api/v1`: cached images, activity, the cluster
 connection     the server URL and the token, from arguments or environment variables
 transport      HTTP requests with retries, redirects and pagination
 errors         exceptions
@@ -20,17 +21,22 @@ answers        types of the responses
 """
 
 from .answers import (
+    Activity,
     AuditRecord,
     CacheEntry,
     CleanupPolicy,
+    Cluster,
     ConnectionTest,
     CreatedToken,
     Expiry,
     Explanation,
     Group,
+    ImageDetails,
+    Images,
     LinkedUpstream,
     LoginToken,
     Pulled,
+    PurgedImage,
     Why,
     Registry,
     RegistryDetails,
@@ -50,10 +56,12 @@ from .client import VirtualRegistryClient
 from .errors import ApiError, ConfigurationError, Forbidden, Invalid, NotFound, RateLimited, Unauthorized, Unreachable
 
 __all__ = [
+    "Activity",
     "ApiError",
     "AuditRecord",
     "CacheEntry",
     "CleanupPolicy",
+    "Cluster",
     "ConfigurationError",
     "ConnectionTest",
     "CreatedToken",
@@ -61,11 +69,14 @@ __all__ = [
     "Explanation",
     "Forbidden",
     "Group",
+    "ImageDetails",
+    "Images",
     "Invalid",
     "LinkedUpstream",
     "LoginToken",
     "NotFound",
     "Pulled",
+    "PurgedImage",
     "Why",
     "RateLimited",
     "Registry",

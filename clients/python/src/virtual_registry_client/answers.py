@@ -165,6 +165,7 @@ class UpstreamSettings(UpstreamDetails):
     hardened: bool
     counterparts: List[str]
     failure: Optional[Dict[str, Any]]
+    pull_limit: Optional[Dict[str, Any]]
 
 
 class Token(TypedDict):
@@ -271,6 +272,58 @@ class WarmedImage(TypedDict):
     error: Optional[str]
 
 
+class Images(TypedDict):
+    """A page of cached repositories. `matching` counts those of all pages."""
+
+    images: List[Dict[str, Any]]
+    matching: Dict[str, int]
+    total_images: int
+    total_bytes: int
+    similar: Optional[str]
+    is_complete: bool
+
+
+class ImageDetails(TypedDict):
+    """The cached tags and the pulls of a repository."""
+
+    stored: List[Dict[str, Any]]
+    tags: List[Dict[str, Any]]
+    newest_digest: Optional[str]
+    teams: List[Dict[str, Any]]
+    is_complete: bool
+
+
+class PurgedImage(TypedDict):
+    """The number of cache entries that a purge has deleted."""
+
+    entries: int
+    is_complete: bool
+
+
+class Activity(TypedDict):
+    """The current pulls and downloads. `latest_pulls` is null for a reader."""
+
+    gateway: str
+    gateway_count: int
+    last_minute: Dict[str, int]
+    history: List[Dict[str, Any]]
+    download_count: int
+    downloads: List[Dict[str, Any]]
+    upstreams: List[Dict[str, Any]]
+    latest_pulls: Optional[List[Dict[str, Any]]]
+
+
+class Cluster(TypedDict):
+    """The cluster, as the gateway that answers sees it."""
+
+    gateway: str
+    has_leader: bool
+    regions: List[Dict[str, Any]]
+    gateways: List[Dict[str, Any]]
+    nodes: List[Dict[str, Any]]
+    wrong_clocks: List[str]
+
+
 class AuditRecord(TypedDict, total=False):
     """A record of the audit log. `kind` is `pull` or `change`.
 
@@ -298,6 +351,7 @@ class AuditRecord(TypedDict, total=False):
     action: str
     object: Dict[str, Any]
     fields: List[str]
+    rules: Dict[str, Any]
     outcome: str
 
 

@@ -8,11 +8,12 @@ from typing import Any, Mapping, Optional
 
 from . import connection
 from .additions import Additions
+from .state import State
 from .transport import Query, Transport
 from .virtual import VirtualRegistries
 
 
-class VirtualRegistryClient(VirtualRegistries, Additions):
+class VirtualRegistryClient(VirtualRegistries, Additions, State):
     """A client of one server.
 
     The defaults of `base_url` and `token` are the environment variables `ROADSTEAD_URL` and `ROADSTEAD_TOKEN`. If

@@ -1,5 +1,8 @@
 //! Reports on past pulls: the adoption of hardened images (AD1), and what a rule would have refused (RU3).
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use futures::{Stream, StreamExt as _};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::domain::configuration::Configuration;
@@ -18,6 +21,7 @@ use crate::adoption::rule_trial::RuleTrialReport;
 use crate::api::{Adoption, AdoptionQuery, RuleTrial, RuleTrialQuery, UsageFormat};
 use crate::manage::endpoint::Endpoint;
 use crate::manage::error::ApiError;
+use crate::manage::kept_counts::{Count, CountSource};
 use crate::manage::reply::Reply;
 use crate::manage::request::Call;
 use crate::manage::serve::Route;
@@ -38,6 +42,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn show(call: Call, query: AdoptionQuery) -> Result<Reply, ApiError> {
+    // Read before the configuration, so that a report from an older one is not kept as current.
+    let source = CountSource { changes: call.manage.changes.load(Ordering::Relaxed), entries: Vec::new() };
     let configuration = call.configuration().await?;
     let mut group = listed_group(&call, &configuration, query.group_id.as_ref())?;
     let registries = match query.registry_id {
@@ -51,19 +57,36 @@ async fn show(call: Call, query: AdoptionQuery) -> Result<Reply, ApiError> {
         None => registries_of(&configuration, group),
     };
     let days = within("weeks", query.weeks, WEEKS_DEFAULT, WEEKS_MAX)? * WEEK_DAYS;
-    let manage = &call.manage;
-    let _slot = manage.usage_reports.take(&call.caller.group).await;
-    manage.snapshots.wait_for(configuration.revision).await;
-    let mut report = AdoptionReport::new(&manage.hardened_tags, &configuration, &manage.snapshots.current(), group);
-    let mut weeks = read_weeks(&call, &configuration, registries, days).await;
-    while let Some(week) = weeks.next().await {
-        report.add(week?).await;
-    }
-    let adoption = report.finish();
+    let count = || count(call.clone(), configuration, group, registries, days);
+    let key = (group, query.registry_id, days);
+    let adoption = call.manage.adoption_reports.get(key, source, call.caller.group, count, call.until_end()).await?;
     if query.format == Some(UsageFormat::Csv) {
         return Ok(Reply::text(csv(&adoption).into_bytes(), "text/csv; charset=utf-8"));
     }
-    Reply::json(&adoption)
+    Reply::json(&*adoption)
+}
+
+async fn count(
+    call: Call,
+    configuration: Configuration,
+    group: Option<GroupId>,
+    registries: Option<Vec<RegistryId>>,
+    days: u32,
+) -> Result<Count<Adoption>, ApiError> {
+    let manage = &call.manage;
+    manage.snapshots.wait_for(configuration.revision).await;
+    let mut report = AdoptionReport::new(&manage.hardened_tags, &configuration, &manage.snapshots.current(), group);
+    let mut weeks = read_weeks(&call, &configuration, registries, days).await;
+    let mut rows_read = 0;
+    while let Some(week) = weeks.next().await {
+        let week = week?;
+        rows_read += week.pulls.len();
+        report.add(week).await;
+    }
+    let adoption = report.finish();
+    let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
+    let rows = principals + (1 + adoption.teams.len()) * adoption.weeks.len();
+    Ok(Count { is_provisional: adoption.unchecked_images > 0, result: Arc::new(adoption), rows_read, rows })
 }
 
 async fn try_rule(call: Call, query: RuleTrialQuery) -> Result<Reply, ApiError> {

@@ -1,6 +1,4 @@
 //! The regions, gateways and nodes of the cluster (CL1).
-//!
-//! Nodes tell their votes and versions only to the certificate of an admin (`roadstead cluster status`), which a gateway does not have.
 
 use futures::future::join_all;
 use roadstead_proto::domain::epoch::Revision;
@@ -9,6 +7,7 @@ use roadstead_proto::domain::object::StorageQuery;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::registry::RegionId;
+use roadstead_proto::wire::pb::admin::v1::{NodeRole, NodeStatus};
 
 use crate::api::{Cluster, ClusterGateway, ClusterNode, Region};
 use crate::manage::endpoint::Endpoint;
@@ -17,6 +16,7 @@ use crate::manage::reply::Reply;
 use crate::manage::request::Call;
 use crate::manage::serve::Route;
 use crate::manage::services::Manage;
+use crate::meta::{NodeProbe, NodeProbes};
 use crate::space::Marks;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -82,17 +82,86 @@ fn gateway(member: &FleetMember) -> ClusterGateway {
 
 async fn nodes(manage: &Manage) -> Vec<ClusterNode> {
     let Some(client) = &manage.nodes else { return Vec::new() };
-    let probes = client.probe_nodes(usage_query(manage.region.clone())).await;
-    let newest = probes.values().flatten().map(|probe| probe.revision.0).max().unwrap_or_default();
-    let nodes = probes.into_iter().map(|(address, probe)| match probe {
+    merged(client.probe_nodes(usage_query(manage.region.clone())).await)
+}
+
+/// The members of the group, and the configured addresses that belong to none of them.
+fn merged(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
+    // A member may be configured under another address. An address without an answer may then be that of a silent member.
+    let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
+    let newest = group.iter().filter_map(|status| status.applied).max().unwrap_or_default();
+    let mut nodes: Vec<ClusterNode> =
+        group.iter().map(|status| member(status, configured.remove(&status.address), newest)).collect();
+    configured.retain(|_, probe| group.is_empty() || (probe.is_err() && !may_be_member));
+
+    let newest = configured.values().flatten().map(|probe| probe.revision.0).max().unwrap_or_default();
+    nodes.extend(configured.into_iter().map(|(address, probe)| match probe {
         Ok(probe) => ClusterNode {
             address,
             is_leader: probe.is_leader,
             lag: Some(newest - probe.revision.0),
             response_ms: u64::try_from(probe.response_time.as_millis()).ok(),
-            error: None,
+            ..ClusterNode::default()
         },
         Err(error) => ClusterNode { address, error: Some(error), ..ClusterNode::default() },
-    });
-    nodes.collect()
+    }));
+    nodes
+}
+
+fn is_silent(status: &NodeStatus) -> bool {
+    matches!(status.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped)
+}
+
+fn member(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, newest: u64) -> ClusterNode {
+    let node = ClusterNode {
+        address: status.address.clone(),
+        is_voter: Some(status.voter),
+        version: Some(status.version.clone()).filter(|version| !version.is_empty()),
+        ..ClusterNode::default()
+    };
+    let problem = Some(status.error.clone()).filter(|error| !error.is_empty());
+    match probe.transpose() {
+        Err(error) => ClusterNode { error: Some(error), ..node },
+        Ok(_) if is_silent(status) => {
+            ClusterNode { error: problem.or_else(|| Some("it takes no part in the group".to_owned())), ..node }
+        }
+        Ok(probe) => ClusterNode {
+            is_leader: status.role() == NodeRole::Leader && probe.is_none_or(|probe| probe.is_leader),
+            problem,
+            lag: Some(newest - status.applied.unwrap_or_default()),
+            response_ms: probe.and_then(|probe| u64::try_from(probe.response_time.as_millis()).ok()),
+            ..node
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_listed_once_under_the_address_that_the_group_uses() {
+        let voter = |address: &str, role: NodeRole| NodeStatus {
+            address: address.to_owned(),
+            role: role.into(),
+            voter: true,
+            ..NodeStatus::default()
+        };
+        let answer = NodeProbe { revision: Revision(0), is_leader: true, response_time: Duration::ZERO };
+        let configured = [("10.0.0.1:1".to_owned(), Ok(answer)), ("10.0.0.2:1".to_owned(), Err("refused".to_owned()))];
+        for (group, expected) in [
+            (vec![], [("10.0.0.1:1", None), ("10.0.0.2:1", None)]),
+            (vec![voter("a:1", NodeRole::Leader)], [("a:1", Some(true)), ("10.0.0.2:1", None)]),
+            (
+                vec![voter("a:1", NodeRole::Leader), voter("b:1", NodeRole::Unknown)],
+                [("a:1", Some(true)), ("b:1", Some(true))],
+            ),
+        ] {
+            let nodes = merged(NodeProbes { configured: configured.clone().into(), group });
+            assert_eq!(nodes.iter().map(|node| (&*node.address, node.is_voter)).collect::<Vec<_>>(), expected);
+            assert!(nodes[0].is_leader && nodes[1].error.is_some(), "{nodes:?}");
+        }
+    }
 }

@@ -5,7 +5,8 @@ use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::identity::{self, ProjectRules};
 use roadstead_proto::domain::principal::Role;
 
-use crate::api::{GitLab, GitLabFields, ProjectRule};
+use crate::api::{self, GitLab, GitLabChange, ProjectRule};
+use crate::audit::record::RuleChanges;
 use crate::manage::endpoint::Endpoint;
 use crate::manage::error::ApiError;
 use crate::manage::reply::Reply;
@@ -56,12 +57,20 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
     shown(&call.configuration().await?)
 }
 
-async fn replace(call: Call, fields: GitLabFields) -> Result<Reply, ApiError> {
+async fn replace(call: Call, GitLabChange { settings, if_updated_at }: GitLabChange) -> Result<Reply, ApiError> {
     call.authorise_admin()?;
+    let _exclusive = call.manage.gitlab_change.lock().await;
     let configuration = call.configuration().await?;
-    let url = fields.url.parse().map_err(|error| ApiError::field("url", error))?;
-    let rules = rules(&fields.rules, &configuration)?;
-    let (_, configuration) = call.change(Command::PutGitLab { url, rules }).await?;
+    let stored = configuration.gitlab.as_ref();
+    let url = settings.url.parse().map_err(|error| ApiError::field("url", error))?;
+    let rules = rules(&settings.rules, &configuration)?;
+    let before = stored.map(|instance| instance.rules.as_slice()).unwrap_or_default();
+    let changes = RuleChanges::between(before, rules.as_slice(), |rule| {
+        format!("{} as {} in group {}", rule.project, api::Role::from(rule.role), rule.group.0)
+    });
+    let command = Command::PutGitLab { url, rules };
+    call.refuse_if_changed(&command, if_updated_at.as_ref(), stored.map(|instance| instance.updated_at)).await?;
+    let (_, configuration) = call.change_rules(command, changes).await?;
     shown(&configuration)
 }
 

@@ -21,7 +21,7 @@ use crate::manage::reply::Reply;
 use crate::manage::request::Call;
 use crate::manage::serve::Route;
 
-/// Most pages of one search for entries. Each page examines all entries of the upstream.
+/// Most pages of one search for entries. Each page examines all entries of the repository.
 const PAGES_MAX: u64 = 10;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -37,9 +37,8 @@ async fn show(call: Call, ImageDetailsQuery { image }: ImageDetailsQuery) -> Res
     let repository: RepositoryName = image.parse().map_err(|_| ApiError::invalid("image"))?;
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, call.id())?;
-    let listing = listing(&call, &configuration, listed_group(&call, &configuration, None)?).await?;
-    // The search for tags reads all entries of an upstream.
-    let _slot = call.manage.storage_counts.take(&call.caller.group).await;
+    let group = listed_group(&call, &configuration, None)?;
+    let listing = listing(&call, &configuration, group).await?;
     let mut details = ImageDetails { is_complete: true, ..ImageDetails::default() };
     let mut teams = BTreeMap::<&str, u64>::new();
     for link in configuration.links.iter().filter(|link| link.registry == registry.id) {
@@ -49,9 +48,13 @@ async fn show(call: Call, ImageDetailsQuery { image }: ImageDetailsQuery) -> Res
             let sum = teams.entry(team).or_default();
             *sum = sum.saturating_add(*count);
         }
-        // The listing has no images of upstreams that other groups own.
-        let Some(listed) = listing.images.get(&key) else { continue };
-        details.stored.push(shown(&call, &configuration, &key, listed));
+        let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == link.upstream);
+        // The entries of an upstream of another group would show which images that group uses.
+        if upstream.is_none_or(|upstream| group.is_some_and(|group| upstream.group != group)) {
+            continue;
+        }
+        let listed = listing.images.get(&key);
+        details.stored.extend(listed.map(|listed| shown(&call, &configuration, &listing, &key, listed)));
         let (mut manifests, is_complete) = entries(&call, link.upstream, &repository, "manifests", false).await?;
         manifests.retain(|cached| cached.content.is_some());
         details.is_complete &= is_complete;
@@ -88,11 +91,18 @@ async fn entries(
     reserved: bool,
 ) -> Result<(Vec<CachedEntry>, bool), ApiError> {
     let search = Some(format!("/{repository}/{kind}/"));
-    let mut query = EntryQuery { upstream, search, reserved, page: 1, per_page: limits::ENTRIES_PER_PAGE_MAX };
+    let mut query = EntryQuery {
+        upstream,
+        repository: Some(repository.clone()),
+        search,
+        reserved,
+        page: 1,
+        per_page: limits::ENTRIES_PER_PAGE_MAX,
+    };
     let mut entries = Vec::new();
     loop {
         let page = call.manage.entries(&query).await?;
-        // The search also finds repositories whose name ends like this one.
+        // A node of the previous version only searches, and also finds repositories whose name ends like this one.
         entries.extend(page.entries.into_iter().filter(|cached| cached.entry.repository == *repository));
         if !page.has_next || query.page == PAGES_MAX {
             return Ok((entries, !page.has_next && !page.is_cut));

@@ -3,27 +3,37 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::daily::Day;
 use roadstead_proto::domain::object::ObjectsQuery;
+use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
+use roadstead_proto::domain::rule;
+use roadstead_proto::domain::story::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::domain::time::Timestamp;
 use tokio::time::Instant;
 
 use super::adoption::{read_weeks, registries_of};
 use super::listed_group;
+use super::recent_pulls::FAILURES_OF;
 use super::storage::COUNT_TIMEOUT;
 use crate::adoption::report::AdoptionReport;
 use crate::api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images};
 use crate::manage::endpoint::Endpoint;
 use crate::manage::error::ApiError;
-use crate::manage::image_listing::{ImageKey, ImageListing, ListedImage, ListingSource};
+use crate::manage::image_listing::{ImageKey, ImageListing, ListedImage};
+use crate::manage::kept_counts::{Count, CountSource};
 use crate::manage::reply::Reply;
 use crate::manage::request::Call;
 use crate::manage::serve::Route;
+
+/// Without a quorum the search for failed pulls takes longer, and the list goes without them.
+const FAILURES_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Vec<Route> {
     let endpoint = Endpoint::get("IM1", "/api/v1/images", "List the cached images with their sizes and pulls");
@@ -44,8 +54,8 @@ async fn list(call: Call, query: ImageQuery) -> Result<Reply, ApiError> {
     };
     let mut images: Vec<_> = listing.images.iter().filter(|(key, _)| matches(key)).collect();
     let used_since = Day::of(call.manage.clock.now()).before(IMAGE_USE_DAYS - 1).start();
-    let matching = counts(images.iter().map(|(_, image)| *image), used_since);
-    images.retain(|(_, image)| query.only.is_none_or(|kind| is_of_kind(image, kind, used_since)));
+    let matching = counts(&call, images.iter().map(|(_, image)| *image), used_since);
+    images.retain(|(_, image)| query.only.is_none_or(|kind| is_of_kind(&call, image, kind, used_since)));
     // The sort is stable, so ties stay in the order of their names.
     images.sort_by_key(|(_, image)| match query.order_by.unwrap_or(ImageOrder::Pulls) {
         ImageOrder::Pulls => Reverse(image.pulls),
@@ -54,7 +64,7 @@ async fn list(call: Call, query: ImageQuery) -> Result<Reply, ApiError> {
     });
     let (images, extent) = call.page.cut(images, |(key, image)| Image {
         digest: digests.as_ref().and_then(|digests| digests.get(key)).map(ToString::to_string),
-        ..shown(&call, &configuration, key, image)
+        ..shown(&call, &configuration, &listing, key, image)
     });
     let similar = search.filter(|_| matching.all == 0).and_then(|text| listing.similar(&text));
     let reply = Reply::json(&Images {
@@ -68,21 +78,28 @@ async fn list(call: Call, query: ImageQuery) -> Result<Reply, ApiError> {
     Ok(reply.with(call.page.headers(extent, &call.base, &call.uri)))
 }
 
-fn is_of_kind(image: &ListedImage, kind: ImageKind, used_since: Timestamp) -> bool {
+/// Readers do not see the failed pulls of others.
+fn failed_at(call: &Call, image: &ListedImage) -> Option<Timestamp> {
+    image.failed_at.filter(|_| call.caller.role > Role::Reader)
+}
+
+fn is_of_kind(call: &Call, image: &ListedImage, kind: ImageKind, used_since: Timestamp) -> bool {
     match kind {
         ImageKind::Hardened => image.is_hardened,
         ImageKind::Replaceable => image.is_replaceable,
         ImageKind::Unused => image.last_used() < used_since,
+        ImageKind::Failing => failed_at(call, image).is_some(),
     }
 }
 
-fn counts<'a>(images: impl Iterator<Item = &'a ListedImage>, used_since: Timestamp) -> ImageCounts {
+fn counts<'a>(call: &Call, images: impl Iterator<Item = &'a ListedImage>, used_since: Timestamp) -> ImageCounts {
     let mut counts = ImageCounts::default();
     for image in images {
         counts.all += 1;
         counts.hardened += u64::from(image.is_hardened);
         counts.replaceable += u64::from(image.is_replaceable);
-        if is_of_kind(image, ImageKind::Unused, used_since) {
+        counts.failing += u64::from(failed_at(call, image).is_some());
+        if is_of_kind(call, image, ImageKind::Unused, used_since) {
             counts.unused += 1;
             counts.unused_bytes += image.bytes - image.shared_bytes;
         }
@@ -90,7 +107,13 @@ fn counts<'a>(images: impl Iterator<Item = &'a ListedImage>, used_since: Timesta
     counts
 }
 
-pub(super) fn shown(call: &Call, configuration: &Configuration, key: &ImageKey, image: &ListedImage) -> Image {
+pub(super) fn shown(
+    call: &Call,
+    configuration: &Configuration,
+    listing: &ImageListing,
+    key: &ImageKey,
+    image: &ListedImage,
+) -> Image {
     let (repository, id) = key;
     let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == *id);
     let links = configuration.links.iter().filter(|link| link.upstream == *id);
@@ -103,7 +126,10 @@ pub(super) fn shown(call: &Call, configuration: &Configuration, key: &ImageKey, 
         bytes: image.bytes,
         shared_bytes: image.shared_bytes,
         pulls: image.pulls,
+        pulled_tags: listing.pulls.get(key).map_or(0, |pulls| pulls.tags.len() as u64),
         last_used_at: image.last_used().into(),
+        failed_at: failed_at(call, image).map(Into::into),
+        denied: upstream.is_some_and(|one| !rule::decide_on_tag(&one.settings.rules, repository, None).allowed),
         hardened: image.is_hardened,
         replaceable: image.is_replaceable,
         digest: None,
@@ -119,25 +145,43 @@ pub(super) async fn listing(
     let manage = &call.manage;
     let owned = configuration.upstreams.iter().filter(|upstream| group.is_none_or(|group| upstream.group == group));
     let hardened: HashMap<_, _> = owned.map(|upstream| (upstream.id, upstream.settings.hardened)).collect();
-    let changes = manage.image_listings.changes();
+    let changes = manage.changes.load(Ordering::Relaxed);
     let counts = manage.meta.entry_counts(Consistency::Local).await?.0.into_iter();
     let counts = counts.filter(|(id, _)| hardened.contains_key(id));
-    let source =
-        ListingSource { changes, entries: counts.map(|(id, count)| (id, count.epoch, count.entries)).collect() };
-    if let Some(listing) = manage.image_listings.get(group, &source) {
-        return Ok(listing);
+    let source = CountSource { changes, entries: counts.map(|(id, count)| (id, count.epoch, count.entries)).collect() };
+    let count = || count(call.clone(), configuration.clone(), group, hardened);
+    manage.image_listings.get(group, source, call.caller.group, count, call.until_end()).await
+}
+
+async fn count(
+    call: Call,
+    configuration: Configuration,
+    group: Option<GroupId>,
+    hardened: HashMap<UpstreamId, bool>,
+) -> Result<Count<ImageListing>, ApiError> {
+    let mut listing = count_objects(&call, &hardened).await?;
+    count_pulls(&call, &configuration, group, &mut listing).await?;
+    add_failures(&call, &configuration, group, &mut listing).await;
+    Ok(Count { rows_read: listing.rows_read, rows: listing.rows(), is_provisional: false, result: Arc::new(listing) })
+}
+
+/// A story names a registry and no upstream, so its failure counts for the image at each upstream of the registry.
+async fn add_failures(call: &Call, configuration: &Configuration, group: Option<GroupId>, listing: &mut ImageListing) {
+    let now = call.manage.clock.now();
+    let last_failures_since = Some(now.before(FAILURES_OF));
+    let query = StoryQuery { group, last_failures_since, now, limit: STORIES_FOUND_MAX, ..StoryQuery::default() };
+    let Ok((found, _)) = tokio::time::timeout(FAILURES_TIMEOUT, call.manage.stories.search(&query)).await else {
+        return;
+    };
+    // Nodes of the previous version also answer with other stories.
+    for story in found.stories.into_iter().filter(|story| story.has_failed && now.since(story.at) <= FAILURES_OF) {
+        // A refusal or an absent tag is the right answer to its request.
+        let is_fault = story.reference.is_some() && !matches!(story.status, 401 | 403 | 404);
+        let Some(repository) = story.repository.filter(|_| is_fault) else { continue };
+        for link in configuration.links.iter().filter(|link| Some(link.registry) == story.registry) {
+            listing.add_failure(&(repository.clone(), link.upstream), story.at);
+        }
     }
-    let _slot = manage.storage_counts.take(&call.caller.group).await;
-    // The previous holder of the slot may have counted the same.
-    if let Some(listing) = manage.image_listings.get(group, &source) {
-        return Ok(listing);
-    }
-    let start = Instant::now();
-    let mut listing = count_objects(call, &hardened).await?;
-    count_pulls(call, configuration, group, &mut listing).await?;
-    let listing = Arc::new(listing);
-    manage.image_listings.keep(group, Arc::clone(&listing), source, start.elapsed());
-    Ok(listing)
 }
 
 async fn count_objects(call: &Call, hardened: &HashMap<UpstreamId, bool>) -> Result<ImageListing, ApiError> {

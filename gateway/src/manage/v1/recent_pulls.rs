@@ -22,7 +22,7 @@ use crate::manage::request::Call;
 use crate::manage::serve::Route;
 
 /// How far back to search for a failed pull, and how long the search may take while the client waits.
-const FAILURES_OF: Duration = Duration::from_secs(24 * 3600);
+pub(super) const FAILURES_OF: Duration = Duration::from_secs(24 * 3600);
 const LOOK_FOR: Duration = Duration::from_secs(2);
 /// How far back to search for a successful pull. Readers may not read the audit log, so they learn little of it.
 const SUCCESSES_OF: Duration = Duration::from_secs(3600);
@@ -74,7 +74,13 @@ pub(super) async fn last_failure(
     let now = call.manage.clock.now();
     let reference = references.iter().find(|reference| reference.tag().is_some()).cloned();
     let image = ImageReference { registry: Some(registry), namespace: None, repository: repository.clone(), reference };
-    let query = StoryQuery { clues: Clues::of_image(image), now, limit: STORIES_FOUND_MAX, ..StoryQuery::default() };
+    let query = StoryQuery {
+        clues: Clues::of_image(image),
+        last_failures_since: Some(now.before(FAILURES_OF)),
+        now,
+        limit: STORIES_FOUND_MAX,
+        ..StoryQuery::default()
+    };
     let (found, _) = tokio::time::timeout(LOOK_FOR, why::search(call, query)).await.ok()?;
     let story = found.stories.into_iter().find(|story| {
         let is_of_image = story.reference.as_ref().is_some_and(|reference| references.contains(reference));

@@ -1,6 +1,6 @@
 //! Upstreams with the settings that the contract does not have: VU1 to VU4, and VU6.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::configuration::Configuration;
@@ -11,7 +11,7 @@ use roadstead_proto::domain::upstream::Upstream;
 
 use super::listed_group;
 use crate::api::{
-    FullUpstream, FullUpstreamFields, GroupQuery, UnlinkedUpstreamFields, UpstreamFailure, UpstreamPosition,
+    FullUpstream, FullUpstreamFields, GroupQuery, PullLimit, UnlinkedUpstreamFields, UpstreamFailure, UpstreamPosition,
 };
 use crate::cluster_failures::FailingSources;
 use crate::manage::endpoint::Endpoint;
@@ -65,7 +65,8 @@ async fn list(call: Call, query: GroupQuery) -> Result<Reply, ApiError> {
         |upstream: &&Upstream| group.is_none_or(|group| upstream.group == group || used.contains(&upstream.id));
     let upstreams = configuration.upstreams.iter().filter(matches);
     let failing = call.manage.failures.sources();
-    call.page_of(upstreams, |upstream| shown(&call, &configuration, &failing, upstream))
+    let limits = pull_limits(&call);
+    call.page_of(upstreams, |upstream| shown(&call, &configuration, &failing, &limits, upstream))
 }
 
 /// The upstreams that the registries of a group use. They may belong to other groups.
@@ -76,9 +77,16 @@ pub(super) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<
 }
 
 /// The settings of an upstream. Other groups see neither its user name nor the registries of its group.
-fn shown(call: &Call, configuration: &Configuration, failing: &FailingSources, upstream: &Upstream) -> FullUpstream {
+fn shown(
+    call: &Call,
+    configuration: &Configuration,
+    failing: &FailingSources,
+    limits: &HashMap<UpstreamId, PullLimit>,
+    upstream: &Upstream,
+) -> FullUpstream {
     let mut shown = FullUpstream::new(configuration, upstream);
     shown.failure = failure(call, configuration, failing, upstream);
+    shown.pull_limit = limits.get(&upstream.id).cloned();
     shown.common = call.shown_upstream(upstream);
     let is_visible = |position: &UpstreamPosition| {
         let registry = configuration.registries.iter().find(|registry| registry.id.0 == position.registry_id);
@@ -91,7 +99,28 @@ fn shown(call: &Call, configuration: &Configuration, failing: &FailingSources, u
 }
 
 fn reply(call: &Call, configuration: &Configuration, upstream: &Upstream) -> Result<Reply, ApiError> {
-    Reply::json(&shown(call, configuration, &call.manage.failures.sources(), upstream))
+    Reply::json(&shown(call, configuration, &call.manage.failures.sources(), &pull_limits(call), upstream))
+}
+
+/// The newest reading for each upstream, from the requests of the groups that the caller may see.
+fn pull_limits(call: &Call) -> HashMap<UpstreamId, PullLimit> {
+    let manage = &call.manage;
+    let snapshot = manage.snapshots.current();
+    let views = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
+    let mut budgets: Vec<_> =
+        views.filter_map(|view| Some((view.upstream.id, manage.client.rate_budget(view)?))).collect();
+    budgets.sort_by_key(|(_, budget)| budget.at);
+    let (now, monotonic) = (manage.clock.now(), manage.clock.monotonic());
+    let limits = budgets.into_iter().map(|(upstream, budget)| {
+        let limit = PullLimit {
+            limit: budget.answer.limit,
+            remaining: budget.answer.remaining,
+            until: now.after(budget.until().since(monotonic)).into(),
+            is_low: budget.is_low(monotonic),
+        };
+        (upstream, limit)
+    });
+    limits.collect()
 }
 
 /// The failure of an upstream, in the requests of the groups that use it and that the caller may see.

@@ -7,7 +7,7 @@
 //! | `failure` | after which errors a call may be sent to another node, so that no write happens twice |
 //! | `leader` | writes and linearizable reads: the order in which nodes are tried, and when the call gives up |
 //! | `nearest` | other reads: when the other nodes are asked too, and when the call gives up |
-//! | `probe` | asks every node whether it answers, leads, and how recent it is |
+//! | `probe` | asks every node whether it answers, leads, and how recent it is, and one of them for the members of the group |
 //! | `watch` | the stream of configuration changes and purges, and when it counts as broken |
 //!
 //! The time limits and pauses are `META_…` and `WATCH_SILENCE_MAX` in `proto::domain::limits`.
@@ -30,7 +30,6 @@ mod nearest;
 mod probe;
 mod watch;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -59,7 +58,7 @@ use tonic::transport::Channel;
 
 use failure::SideEffects;
 use members::Members;
-use probe::NodeProbe;
+pub(crate) use probe::{NodeProbe, NodeProbes};
 
 /// How long a member may take to send the whole configuration, which may be large and the connection slow. No pull
 /// waits for it.
@@ -102,8 +101,8 @@ impl GrpcMeta {
         Self { members: Arc::new(Members::new(nodes, dialer)), highest_revision: Arc::default() }
     }
 
-    /// Sends a query to every node. Returns the state of each by its address, or why it did not answer.
-    pub(crate) async fn probe_nodes(&self, query: StorageQuery) -> BTreeMap<String, Result<NodeProbe, String>> {
+    /// Sends a query to every node. Asks one of them for the members of the group.
+    pub(crate) async fn probe_nodes(&self, query: StorageQuery) -> NodeProbes {
         probe::all(&self.members, &Query::Storage(query)).await
     }
 

@@ -9,13 +9,17 @@ use roadstead_proto::domain::query::{Consistency, Query};
 use roadstead_proto::meta::MetaError;
 use roadstead_proto::rpc::revision::revision_of;
 use roadstead_proto::rpc::status::from_status;
+use roadstead_proto::wire::pb::admin::v1::admin_client::AdminClient;
+use roadstead_proto::wire::pb::admin::v1::{NodeStatus, StatusRequest};
 use roadstead_proto::wire::{ReadRequest, Record as _};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::members::Members;
 use super::{bounded, meta_client};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// For the probes and the status of the group together. A node answers the latter late if another one is silent.
+const TOTAL_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// The state of a node that has answered.
 #[derive(Debug, Clone, Copy)]
@@ -26,8 +30,18 @@ pub struct NodeProbe {
     pub response_time: Duration,
 }
 
-/// The state of each node, or why it did not answer. A node has its configured name, unless that resolves to several addresses.
-pub(super) async fn all(members: &Members, query: &Query) -> BTreeMap<String, Result<NodeProbe, String>> {
+/// What the calls to the nodes have found.
+#[derive(Debug, Default)]
+pub struct NodeProbes {
+    /// The state of each configured node, or why it did not answer. A node has its configured name, unless that resolves to several
+    /// addresses.
+    pub configured: BTreeMap<String, Result<NodeProbe, String>>,
+    /// All members, as one of them sees them. Empty if none tells in time. Nodes of the previous version refuse a gateway.
+    pub group: Vec<NodeStatus>,
+}
+
+pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
+    let deadline = Instant::now() + TOTAL_TIMEOUT;
     let mut names = BTreeMap::new();
     let mut probes = BTreeMap::new();
     let resolved = join_all(members.names().iter().map(|name| members.resolve(name))).await;
@@ -39,8 +53,21 @@ pub(super) async fn all(members: &Members, query: &Query) -> BTreeMap<String, Re
         }
     }
     let answers = join_all(names.keys().map(|address| probe(members, address, query))).await;
+    let answering = names.keys().zip(&answers).filter_map(|(address, answer)| Some((address, *answer.as_ref().ok()?)));
+    let best_informed = answering.max_by_key(|(_, probe)| (probe.is_leader, probe.revision.0));
+    let group = match best_informed {
+        Some((address, _)) => group_status(members, address, deadline).await.unwrap_or_default(),
+        None => Vec::new(),
+    };
     probes.extend(names.into_values().zip(answers));
-    probes
+    NodeProbes { configured: probes, group }
+}
+
+async fn group_status(members: &Members, address: &str, deadline: Instant) -> Option<Vec<NodeStatus>> {
+    let mut client = AdminClient::new(members.channel(address).ok()?);
+    let answer = timeout_at(deadline, client.status(StatusRequest { local: false })).await.ok()?.ok()?;
+    // A node that is in no group lists only itself.
+    Some(answer.into_inner().nodes).filter(|nodes| nodes.iter().any(|node| node.voter))
 }
 
 async fn probe(members: &Members, address: &str, query: &Query) -> Result<NodeProbe, String> {

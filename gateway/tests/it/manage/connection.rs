@@ -224,7 +224,7 @@ async fn a_connection_test_is_recorded_when_the_client_disconnects() {
 }
 
 #[tokio::test]
-async fn connection_tests_of_one_group_do_not_delay_others() {
+async fn connection_tests_of_readers_delay_neither_their_maintainers_nor_other_groups() {
     let world = World::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
     let office = ManagementWorld::over(world).await;
     office.world.upstreams[0].set_faults([Fault::new(Effect::Hold)]);
@@ -236,8 +236,9 @@ async fn connection_tests_of_one_group_do_not_delay_others() {
         let all = limits::CONNECTION_TESTS_OF_A_GROUP_MAX as u64;
         eventually("some of the tests have reached the upstream", async || requests() >= all).await;
         let body = json!({ "url": office.world.upstreams[1].url() });
-        let reply = office.other_maintainer().post(&of_group("2", "upstreams/test"), body).await;
+        let reply = office.other_maintainer().post(&of_group("2", "upstreams/test"), body.clone()).await;
         assert_eq!((&reply.body, requests()), (&success(), all));
+        assert_eq!(office.maintainer().post(&path, body).await.body, success());
     };
     tokio::select! {
         replies = futures::future::join_all(hanging) => panic!("the others had to wait: {replies:?}"),

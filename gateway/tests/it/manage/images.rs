@@ -1,6 +1,9 @@
 //! Endpoints IM1 to IM3: the list of cached images, the tags of one, and its deletion.
 
+use std::time::Duration;
+
 use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::Fault;
 use serde_json::{Value, json};
 
 use super::ManagementWorld;
@@ -62,6 +65,32 @@ async fn images_are_sorted_and_found_by_name_and_digest() {
     let digest = details["newest_digest"].as_str().unwrap();
     let found = list(&office, &format!("digest={}", &digest["sha256:".len()..][..12])).await;
     assert_eq!(each(&found["images"], "digest"), [digest]);
+}
+
+#[tokio::test]
+async fn the_list_counts_pulled_tags_and_marks_denied_images() {
+    let office = with_images().await;
+    let rules = json!({ "rules": [{ "effect": "deny", "image": "team/app" }] });
+    assert_eq!(office.admin().put("/api/v1/upstreams/1/rules", rules).await.status, 200);
+    let images = &list(&office, "").await["images"];
+    assert_eq!(each(images, "pulled_tags"), [2, 1]);
+    assert_eq!(each(images, "denied"), [false, true]);
+}
+
+#[tokio::test]
+async fn an_image_is_failing_from_a_failed_pull_until_the_next_good_one() {
+    let office = with_images().await;
+    let failing = async || each(&office.maintainer().get("/api/v1/images?only=failing").await.body["images"], "image");
+    office.world.clock.advance(Duration::from_secs(1));
+    assert_eq!(office.world.get(&manifest("team/app", "absent")).await.status, 404);
+    office.world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    assert!(office.world.get(&manifest("app", "3")).await.status.is_server_error());
+    eventually("the failure is listed", async || failing().await == ["app"]).await;
+    assert!(names(&office, "only=failing").await.is_empty(), "a reader does not see failed pulls");
+
+    office.world.clock.advance(Duration::from_secs(1));
+    assert_eq!(office.world.get(&manifest("app", "1")).await.status, 200);
+    eventually("the good pull is counted", async || failing().await.is_empty()).await;
 }
 
 #[tokio::test]

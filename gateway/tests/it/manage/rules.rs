@@ -41,3 +41,16 @@ async fn invalid_rules_are_refused() {
     put(json!(vec![rule("a"); 51])).await.refused("rules", "are more than 50");
     assert_eq!(put(json!(vec![rule("a"); 50])).await.status, 200);
 }
+
+#[tokio::test]
+async fn rules_are_replaced_only_if_the_upstream_is_as_it_was_read() {
+    let office = ManagementWorld::open().await;
+    let read = office.reader().get("/api/v1/upstreams/1").await.body["updated_at"].clone();
+    let put = async |image: &str| {
+        let rules = json!([{ "effect": "deny", "image": image }]);
+        office.maintainer().put(RULES, json!({ "rules": rules, "if_updated_at": read })).await
+    };
+    assert_eq!(put("first").await.status, 200);
+    put("second").await.refused("base", "it was changed by another request: read it again and retry");
+    assert_eq!(office.reader().get(RULES).await.each("image"), [json!("first")]);
+}

@@ -52,6 +52,10 @@ impl Excerpt {
         Self { range: 0..rows, position: String::new(), links: vec![(label, link(path, query, name, 1))] }
     }
 
+    pub fn range(&self) -> Range<usize> {
+        self.range.clone()
+    }
+
     pub fn of<'a, T>(&self, list: &'a [T]) -> &'a [T] {
         list.get(self.range.clone()).unwrap_or_default()
     }

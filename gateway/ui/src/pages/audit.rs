@@ -4,7 +4,7 @@ use askama::Template;
 use axum::Router;
 use axum::routing::get;
 use http::StatusCode;
-use roadstead_gateway::api::{ChangeLine, PullLine, Record, RecordBody, Time, Traffic};
+use roadstead_gateway::api::{ChangeLine, PullLine, Record, RecordBody, RuleChanges, Time, Traffic};
 
 use crate::api::Paged;
 use crate::components::{Form, ImageName, Sign, State, Unavailable};
@@ -41,6 +41,8 @@ struct Row {
     image: Option<ImageName>,
     /// The name of what was changed, and its page.
     object: Option<(String, Option<String>)>,
+    /// The rules that a change adds and removes.
+    rules: Option<String>,
     count: Option<u64>,
     result: State,
     /// Set for a failed pull, which has a story.
@@ -126,6 +128,7 @@ impl Row {
             verb: String::new(),
             image: None,
             object: None,
+            rules: None,
             count: record.count,
             result: State::new(Sign::Well, "done"),
             request: None,
@@ -184,8 +187,16 @@ impl Row {
             ("update", [field]) => format!("changed the {} of {kind}", field.replace('_', " ")),
             _ => past_tense(kind, action),
         };
-        Self { verb, object: change.object.name.map(|name| (name, page)), result, ..self }
+        let rules = change.rules.as_ref().map(rules_text);
+        Self { verb, object: change.object.name.map(|name| (name, page)), rules, result, ..self }
     }
+}
+
+fn rules_text(RuleChanges { added, removed, more }: &RuleChanges) -> String {
+    let lists = [("Adds", added), ("Deletes", removed)].into_iter().filter(|(_, rules)| !rules.is_empty());
+    let sentences = lists.map(|(verb, rules)| format!("{verb} “{}”.", rules.join("”, “")));
+    let rest = (*more > 0).then(|| format!("And {} more.", format::count(*more)));
+    sentences.chain(rest).collect::<Vec<_>>().join(" ")
 }
 
 fn past_tense(kind: &str, action: &str) -> String {

@@ -5,7 +5,7 @@
 //! | `overview` | `/` | Does it work, and what has to be done now? |
 //! | `registries` | `/registries` | Which upstreams does a registry ask, and do they answer? |
 //! | `upstreams` | `/upstreams` | Does the connection work, and which images are allowed? |
-//! | `upstream_health` | – | The state of an upstream in the last 24 hours, for the three above |
+//! | `upstream_health` | – | The state of an upstream in the last 24 hours, its pulls left, and the table of upstreams, for the three above |
 //! | `why` | `/why` | Why did my pull fail? |
 //! | `audit` | `/audit` | What happened today? |
 //! | `images` | `/images` | What is cached, and how much space does it take? |

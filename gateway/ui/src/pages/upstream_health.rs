@@ -1,13 +1,14 @@
-//! The state of an upstream now and in the last 24 hours.
+//! The state of an upstream now and in the last 24 hours, and the table of such states.
 
-use roadstead_gateway::api::{FullUpstream, Traffic, TrafficPeriod};
+use askama::Template;
+use roadstead_gateway::api::{FullUpstream, PullLimit, Traffic, TrafficPeriod};
 
-use crate::components::{Sign, State, Strip};
+use crate::components::{Bar, Sign, State, Strip};
 use crate::fields::Fields;
-use crate::format::{self, DAY, timestamp};
+use crate::format::{self, DAY, LocalClock, count, counted, timestamp};
 use crate::visit::Visit;
 
-const HALF_HOUR_MS: u64 = 1_800_000;
+pub const HALF_HOUR_MS: u64 = 1_800_000;
 
 pub struct UpstreamHealth {
     pub upstream: FullUpstream,
@@ -16,6 +17,7 @@ pub struct UpstreamHealth {
     /// The mean time until a response, or a dash.
     pub answers_in: String,
     pub manifest_downloads: u64,
+    pub pulls_left: Option<PullsLeft>,
 }
 
 impl UpstreamHealth {
@@ -25,10 +27,11 @@ impl UpstreamHealth {
         let traffic =
             visit.api.get::<Traffic>(&query.with("from", visit.clock.before(DAY)).link("/api/v1/traffic")).await;
         let periods = traffic.map(|traffic| traffic.periods).unwrap_or_default();
-        upstreams.into_iter().map(|upstream| Self::new(upstream, &periods, visit.clock.now.0 / HALF_HOUR_MS)).collect()
+        upstreams.into_iter().map(|upstream| Self::new(upstream, &periods, visit.clock)).collect()
     }
 
-    fn new(upstream: FullUpstream, periods: &[TrafficPeriod], half_hour: u64) -> Self {
+    fn new(upstream: FullUpstream, periods: &[TrafficPeriod], clock: LocalClock) -> Self {
+        let half_hour = clock.now.0 / HALF_HOUR_MS;
         let own: Vec<_> =
             periods.iter().filter(|period| period.owner.upstream_id == Some(upstream.common.id)).collect();
         let mark = |period: &&TrafficPeriod| {
@@ -40,11 +43,15 @@ impl UpstreamHealth {
         let requests: u64 = own.iter().map(|period| period.upstream_requests).sum();
         let waited =
             own.iter().filter_map(|period| Some(period.mean_response_seconds? * period.upstream_requests as f64));
-        let state = match &upstream.failure {
-            Some(failure) if failure.refuses_credentials => State::new(Sign::Bad, "refuses our password"),
-            Some(_) => State::new(Sign::Bad, "fails"),
-            None if requests == 0 => State::new(Sign::Waiting, "not asked"),
-            None => State::new(Sign::Well, "answers"),
+        let state = match (&upstream.failure, &upstream.pull_limit) {
+            (Some(failure), _) if failure.refuses_credentials => State::new(Sign::Bad, "refuses our password"),
+            (Some(_), _) => State::new(Sign::Bad, "fails"),
+            (None, Some(limit)) if limit.remaining == 0 => State::new(Sign::Warn, "no pulls left"),
+            (None, Some(limit)) if limit.is_low => {
+                State::new(Sign::Warn, format!("{} left", counted(limit.remaining, "pull")))
+            }
+            _ if requests == 0 => State::new(Sign::Waiting, "not asked"),
+            _ => State::new(Sign::Well, "answers"),
         };
         Self {
             state,
@@ -55,6 +62,7 @@ impl UpstreamHealth {
                 format::seconds(waited.sum::<f64>() / requests as f64)
             },
             manifest_downloads: own.iter().map(|period| period.manifest_downloads).sum(),
+            pulls_left: upstream.pull_limit.as_ref().map(|limit| PullsLeft::new(limit, clock)),
             upstream,
         }
     }
@@ -62,5 +70,48 @@ impl UpstreamHealth {
     pub fn host(&self) -> &str {
         let url = &self.upstream.common.url;
         url.strip_prefix("https://").unwrap_or(url).trim_end_matches('/')
+    }
+}
+
+/// What is left of a pull limit, as a bar and in numbers.
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"{% if let Some(bar) = bar %}{{ bar }}{% endif %}<span{% if is_low %} class="warn"{% endif %}>{{ numbers }} until {{ until }}</span>"#
+)]
+pub struct PullsLeft {
+    bar: Option<Bar>,
+    is_low: bool,
+    numbers: String,
+    /// A time of day, because a window lasts at most 24 hours.
+    pub until: String,
+}
+
+impl askama::filters::HtmlSafe for PullsLeft {}
+
+impl PullsLeft {
+    pub fn new(limit: &PullLimit, clock: LocalClock) -> Self {
+        let fill = if limit.is_low { "f-warn" } else { "f-accent" };
+        let remaining = count(limit.remaining);
+        Self {
+            bar: limit.limit.map(|total| Bar::of_total(total, &[(limit.remaining, fill)])),
+            is_low: limit.is_low,
+            numbers: limit.limit.map_or_else(|| remaining.clone(), |total| format!("{remaining} of {}", count(total))),
+            until: clock.format(timestamp(&limit.until), "%H:%M"),
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "upstreams/table.html")]
+pub struct UpstreamTable {
+    pub rows: Vec<UpstreamHealth>,
+}
+
+impl askama::filters::HtmlSafe for UpstreamTable {}
+
+impl UpstreamTable {
+    fn has_limits(&self) -> bool {
+        self.rows.iter().any(|health| health.pulls_left.is_some())
     }
 }

@@ -4,16 +4,21 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
-use roadstead_gateway::api::{Cause, CauseCount, Step, Story, Why};
+use roadstead_gateway::api::{Cause, CauseCount, Step, Story, Time, Traffic, Why};
+use roadstead_proto::domain::time::Timestamp;
 
-use crate::components::{Form, ImageName, Prose, Sign};
+use crate::components::{Chart, Form, ImageName, Prose, Series, Sign};
 use crate::error::Result;
 use crate::fields::Fields;
-use crate::format;
+use crate::format::{self, LocalClock};
+use crate::pages::upstream_health::HALF_HOUR_MS;
 use crate::visit::Visit;
 
 /// Clients print the cause last, after their progress.
 const TEXT_CHARACTERS_MAX: usize = 2000;
+const CHART_HALF_HOURS: u64 = 24;
+/// The column of the chart has room for three times.
+const HALF_HOURS_OF_A_LABEL: usize = 8;
 
 pub fn routes() -> Router {
     Router::new().route("/ui/why", get(by_text).post(by_text)).route("/ui/why/{request}", get(by_request))
@@ -30,6 +35,7 @@ struct WhyPage<'a> {
     story: Option<&'a Story>,
     /// How many requests have failed for the same cause.
     alike: Option<&'a CauseCount>,
+    chart: Option<Chart>,
     others: &'a [Story],
     /// Why the story may be the wrong one.
     doubt: Option<&'static str>,
@@ -61,6 +67,7 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
         action: None,
         story: None,
         alike: None,
+        chart: None,
         others: why.as_ref().map_or(&[], |why| &why.stories),
         doubt: None,
         form,
@@ -81,6 +88,9 @@ impl<'a> WhyPage<'a> {
         self.story = why.stories.first();
         self.others = why.stories.get(1..).unwrap_or_default();
         self.alike = why.last_hour.iter().find(|count| count.cause == cause && count.requests > 1);
+        if let (Some(story), Some(_)) = (self.story, self.alike) {
+            self.chart = failures_over_time(self.visit, story).await;
+        }
         self.doubt = match (why.is_complete, why.is_certain || !self.form.values.has("text")) {
             (false, _) => Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing."),
             (_, false) => Some(
@@ -116,6 +126,46 @@ impl<'a> WhyPage<'a> {
         };
         Ok(())
     }
+}
+
+/// The failed requests to the registry of a story. The traffic tells no causes apart, except for rules.
+async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
+    // Such requests end before the traffic is counted.
+    let registry = story.registry_id.filter(|_| !matches!(story.cause, Cause::SignIn | Cause::InvalidRequest))?;
+    let first = (visit.clock.now.0 / HALF_HOUR_MS + 1).saturating_sub(CHART_HALF_HOURS);
+    let starts: Vec<_> = (first..first + CHART_HALF_HOURS).map(|index| Timestamp(index * HALF_HOUR_MS)).collect();
+    let query = Fields::default().with("step", "half_hour").with("registry_id", registry);
+    let target = query.with("from", Time::from(*starts.first()?)).link("/api/v1/traffic");
+    let periods = visit.api.get::<Traffic>(&target).await.ok()?.periods;
+    let is_rule = story.cause == Cause::Rule;
+    let failures = starts.into_iter().map(|start| {
+        let period = periods.iter().find(|period| format::timestamp(&period.start) == start);
+        (start, period.map_or(0, |period| if is_rule { period.refused_pulls } else { period.failed_pulls }))
+    });
+    chart(
+        if is_rule { "refused by any rule" } else { "failed for any reason" },
+        &failures.collect::<Vec<_>>(),
+        visit.clock,
+    )
+}
+
+/// `None` without a failure.
+fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -> Option<Chart> {
+    let time = |start: Timestamp| clock.format(start, "%H:%M");
+    let (first, _) = failures.iter().find(|(_, count)| *count > 0)?;
+    let total = format::counted(failures.iter().map(|(_, count)| count).sum::<u64>(), "request");
+    let times = failures
+        .chunks(HALF_HOURS_OF_A_LABEL)
+        .flat_map(|chunk| chunk.iter().map(move |(start, _)| (time(chunk[0].0), time(*start))));
+    let values = failures.iter().map(|(_, count)| *count as f64).collect();
+    Some(Chart {
+        title: "This registry, by half hour".to_owned(),
+        summary: format!("In 12 hours, {total} {name}, the first in the half hour from {}.", time(*first)),
+        height: 132.0,
+        times: times.collect(),
+        series: vec![Series { name, fill: "f-bad-soft", line: "l-bad", values }],
+        unit: |value| format::count(value as u64),
+    })
 }
 
 /// The reason for the headline, and the advice where that of the API names a command in place of a page.

@@ -11,6 +11,7 @@ use crate::meta::{Leases, MetaStore, index_entries};
 async fn page<S: MetaStore>(store: &S, upstream: u64, search: Option<&str>, number: u64, per_page: usize) -> EntryPage {
     let query = EntryQuery {
         upstream: UpstreamId(upstream),
+        repository: None,
         search: search.map(str::to_owned),
         reserved: false,
         page: number,
@@ -47,6 +48,12 @@ pub(super) async fn entries_are_listed<S: MetaStore + Leases>(store: &S) {
     assert_eq!(single, Ok(Some(row.clone())));
     assert_eq!(store.entry(&tag(1, "2.0"), Consistency::Linearizable).await, Ok(None));
     assert_eq!(page(store, 2, None, 1, 20).await.total, Some(0), "upstreams do not share entries");
+
+    let repository = Some(entry.repository.clone());
+    let query =
+        EntryQuery { upstream: UpstreamId(1), repository, search: None, reserved: false, page: 1, per_page: 20 };
+    let of_repository = store.entries(&query, Consistency::Linearizable).await;
+    assert_eq!(of_repository, Ok(page(store, 1, Some("/library/x/"), 1, 20).await), "the same as a search finds");
 
     let counts = store.entry_counts(Consistency::Linearizable).await.expect("counts").0;
     assert_eq!(counts.iter().map(|(upstream, count)| (upstream.0, count.entries)).collect::<Vec<_>>(), [(1, 3)]);

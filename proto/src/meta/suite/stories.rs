@@ -22,6 +22,7 @@ pub(super) async fn a_story_is_stored_once_and_found_by_its_clues<S: MetaStore +
         client: Some(story.client),
         cause: Some(story.cause),
         clues: Clues::of("image library/alpine:3: 502 Bad Gateway"),
+        last_failures_since: Some(now),
         now,
         limit: 10,
     };

@@ -1,8 +1,10 @@
 //! Queries for the cache entries of an upstream.
 
+use std::cmp::Reverse;
+
 use super::single::{self, upstream};
-use crate::domain::entry::{CachedEntry, ContentKind, EntryRef, TagEntry};
-use crate::domain::image::Reference;
+use crate::domain::entry::{CachedEntry, ContentAccess, ContentKind, EntryRef, TagEntry};
+use crate::domain::image::{Reference, RepositoryName};
 use crate::domain::limits;
 use crate::domain::query::{EntryCounts, EntryPage, EntryQuery};
 use crate::domain::registry::UpstreamId;
@@ -11,6 +13,9 @@ use crate::domain::upstream::Upstream;
 use crate::state::rows::{Rows, RowsError, load};
 use crate::state::table::{self, Table, id_key};
 use crate::wire::Record;
+
+/// Most rows that one scan returns.
+const CHUNK_MAX: usize = 1000;
 
 /// Number of entries of each upstream.
 pub fn entry_counts(rows: &dyn Rows) -> Result<EntryCounts, RowsError> {
@@ -24,7 +29,8 @@ pub fn entry_counts(rows: &dyn Rows) -> Result<EntryCounts, RowsError> {
 
 /// A page of an upstream's cache entries.
 ///
-/// Examines at most [`limits::ENTRIES_SCAN_MAX`] rows, with a thousand in memory at a time.
+/// Examines at most [`limits::ENTRIES_SCAN_MAX`] rows, with a thousand in memory at a time. The names of the matches in one
+/// repository are all kept, to be sorted.
 pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsError> {
     let Some(upstream) = upstream(rows, query.upstream)? else { return Ok(EntryPage::default()) };
     let per_page = query.per_page.min(limits::ENTRIES_PER_PAGE_MAX);
@@ -34,9 +40,12 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
         take: per_page,
         reserved: query.reserved,
     };
-    let matches = find_entries(rows, &upstream, &filter)?;
+    let matches = match &query.repository {
+        Some(repository) => find_in_repository(rows, &upstream, repository, &filter)?,
+        None => find_entries(rows, &upstream, &filter)?,
+    };
     let is_complete = load(rows, Table::Indexing, table::INDEXING_KEY)? == Some(Indexing::Complete);
-    let total = if filter.selects() {
+    let total = if filter.selects() || query.repository.is_some() {
         matches.is_all.then_some(matches.count)
     } else {
         let count: Option<EntryCount> = load(rows, Table::EntryCounts, &id_key(upstream.id.0))?;
@@ -82,15 +91,18 @@ impl EntryFilter {
         } else {
             return Ok(None);
         };
-        Ok(self.search.as_ref().is_none_or(|search| path_contains(&entry, kind, search)).then_some((entry, kind)))
+        Ok(self.finds(&entry, kind).then_some((entry, kind)))
+    }
+
+    fn finds(&self, entry: &EntryRef, kind: ContentKind) -> bool {
+        self.search.as_ref().is_none_or(|search| path_contains(entry, kind, search))
     }
 
     /// How many rows to read next, at most. A search reads all rows, a plain list stops one row after its page.
     fn chunk_size(&self, matches: &EntryMatches) -> usize {
-        const MAX: usize = 1000;
         let end = self.skip.saturating_add(self.take as u64).saturating_add(1);
-        let left = usize::try_from(end.saturating_sub(matches.count)).unwrap_or(MAX);
-        if self.selects() { MAX } else { left.min(MAX) }
+        let left = usize::try_from(end.saturating_sub(matches.count)).unwrap_or(CHUNK_MAX);
+        if self.selects() { CHUNK_MAX } else { left.min(CHUNK_MAX) }
     }
 }
 
@@ -149,6 +161,51 @@ fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> R
         }
         after = chunk.into_iter().next_back().map(|(key, _)| key);
     }
+}
+
+/// Reads the tags and the content access of one repository. The index is of no use here, because it is ordered by time.
+fn find_in_repository(
+    rows: &dyn Rows,
+    upstream: &Upstream,
+    repository: &RepositoryName,
+    filter: &EntryFilter,
+) -> Result<EntryMatches, RowsError> {
+    let prefix = table::repository_prefix(upstream.id, repository);
+    let tables: &[Table] = if filter.reserved { &[Table::Tags] } else { &[Table::Tags, Table::ContentAccess] };
+    let mut found = Vec::new();
+    let mut scanned = 0;
+    for &table in tables {
+        let mut after = None::<Vec<u8>>;
+        while scanned < limits::ENTRIES_SCAN_MAX {
+            let mut chunk = rows.scan(table, &prefix, after.as_deref(), CHUNK_MAX)?;
+            scanned += chunk.len();
+            for (key, value) in &chunk {
+                let (entry, kind, epoch, created_at) = if table == Table::Tags {
+                    let tag = TagEntry::decode(value).map_err(RowsError::new)?;
+                    (table::entry_of_tag_key(key), ContentKind::Manifest, tag.upstream_epoch, tag.created_at)
+                } else {
+                    let access = ContentAccess::decode(value).map_err(RowsError::new)?;
+                    (table::entry_of_content_key(key), access.kind, access.upstream_epoch, access.created_at)
+                };
+                let entry = entry.ok_or_else(|| RowsError::invalid_key(table))?;
+                if (epoch != upstream.epoch) == filter.reserved && filter.finds(&entry, kind) {
+                    found.push((created_at, entry, kind));
+                }
+            }
+            if chunk.len() < CHUNK_MAX {
+                break;
+            }
+            after = chunk.pop().map(|(key, _)| key);
+        }
+    }
+    if !filter.reserved {
+        // The order of the index.
+        found.sort_by_key(|(created_at, entry, _)| (Reverse(*created_at), entry.reference.tag().is_some()));
+    }
+    let count = found.len() as u64;
+    let page = found.into_iter().skip(usize::try_from(filter.skip).unwrap_or(usize::MAX)).take(filter.take);
+    let is_cut = scanned >= limits::ENTRIES_SCAN_MAX;
+    Ok(EntryMatches { page: page.map(|(_, entry, kind)| (entry, kind)).collect(), count, is_all: !is_cut, is_cut })
 }
 
 fn path_contains(entry: &EntryRef, kind: ContentKind, search: &str) -> bool {

@@ -1988,6 +1988,9 @@ pub struct StoryQuery {
     pub now: u64,
     #[prost(uint64, tag = "7")]
     pub limit: u64,
+    /// the previous version ignores it
+    #[prost(uint64, optional, tag = "8")]
+    pub last_failures_since: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FoundStories {
@@ -2314,6 +2317,9 @@ pub struct EntryQuery {
     pub per_page: u64,
     #[prost(bool, tag = "5")]
     pub reserved: bool,
+    /// the previous version ignores it
+    #[prost(string, optional, tag = "6")]
+    pub repository: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EntryPage {

@@ -318,7 +318,7 @@ proptest! {
         assert_round_trip(&ObjectIndexing::Locations { after: after.clone() });
         assert_round_trip(&Indexing::Tags { after: after.clone() });
         assert_round_trip(&Indexing::ContentAccess { after });
-        assert_query_round_trip(Query::Entries(EntryQuery { upstream: UpstreamId(upstream), search, reserved: page % 2 == 0, page, per_page }));
+        assert_query_round_trip(Query::Entries(EntryQuery { upstream: UpstreamId(upstream), repository: entries.first().map(|cached| cached.entry.repository.clone()), search, reserved: page % 2 == 0, page, per_page }));
         assert_round_trip(&QueryResponse::Entry(entries.first().cloned()));
         assert_round_trip(&QueryResponse::Entries(EntryPage { entries, has_next, total, is_cut }));
     }

@@ -20,7 +20,7 @@ use roadstead_proto::domain::time::Timestamp;
 use self::certificates::Certificate;
 use self::space::Space;
 pub(super) use self::summary::{ClusterProblem, summary};
-use self::summary::{LAG_MAX, newest_version};
+use self::summary::{LAG_MAX, newest_version, spare_voters};
 use crate::components::{Sign, State, Unavailable};
 use crate::error::Result;
 use crate::format::{self, DAY, counted};
@@ -73,12 +73,37 @@ fn headline(cluster: Option<&Cluster>, next_to_end: Option<&Certificate>, now: T
     match (summary.problems.into_iter().next(), certificate) {
         (Some(problem), _) => (problem.fact, format!("{} {}.", problem.consequence, summary.sentence)),
         (None, Some(certificate)) => (certificate, format!("{}. {}", summary.sentence, redundancy(cluster))),
-        (None, None) => (format!("{}.", summary.sentence), redundancy(cluster) + &retention(cluster, now)),
+        (None, None) => {
+            (format!("{}.{}", summary.sentence, what_may_fail(cluster)), redundancy(cluster) + &retention(cluster, now))
+        }
+    }
+}
+
+/// Empty if the voters are unknown.
+fn what_may_fail(cluster: &Cluster) -> &'static str {
+    match (spare_voters(cluster), region_without_spare(cluster)) {
+        (None, _) => "",
+        (Some(0), Some(_)) => " A single failure can have an effect.",
+        (Some(0), None) => " A gateway may fail, but no voter.",
+        (Some(_), Some(_)) => " Any one node may fail.",
+        (Some(_), None) => " Any one of them may fail.",
+    }
+}
+
+fn region_without_spare(cluster: &Cluster) -> Option<&Region> {
+    cluster.regions.iter().find(|region| gateways_of(cluster, region).iter().filter(|one| !one.is_draining).count() < 2)
+}
+
+fn voting(cluster: &Cluster) -> String {
+    match cluster.nodes.iter().filter(|node| node.is_voter == Some(true)).count() {
+        0 => "Changes need a majority of the voters".to_owned(),
+        1 => "Changes need the only voter".to_owned(),
+        voters => format!("Changes need {} of the {voters} voters", voters / 2 + 1),
     }
 }
 
 fn redundancy(cluster: &Cluster) -> String {
-    match cluster.regions.iter().find(|region| gateways_of(cluster, region).len() < 2) {
+    match region_without_spare(cluster) {
         _ if cluster.nodes.is_empty() => {
             "One process is both gateway and metadata node. Pulls fail while it is stopped.".to_owned()
         }
@@ -119,8 +144,8 @@ fn gauge(region: &Region) -> Option<Gauge> {
     })
 }
 
-fn version(cluster: &Cluster, gateway: &ClusterGateway) -> Option<State> {
-    (gateway.version != newest_version(&cluster.gateways)).then(|| State::new(Sign::Warn, &gateway.version))
+fn older(cluster: &Cluster, version: &str) -> Option<State> {
+    (version != newest_version(cluster)).then(|| State::new(Sign::Warn, version))
 }
 
 fn lag(changes: &u64) -> State {
@@ -139,7 +164,35 @@ fn duration(milliseconds: &u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use roadstead_gateway::api::ClusterNode;
+
     use super::*;
+
+    #[test]
+    fn the_voters_decide_what_may_fail() {
+        let voter = ClusterNode { address: "a:1".to_owned(), is_voter: Some(true), ..ClusterNode::default() };
+        let learner = ClusterNode { is_voter: Some(false), ..voter.clone() };
+        let silent = ClusterNode { error: Some(String::new()), ..voter.clone() };
+        for (nodes, expected) in [
+            (vec![&voter, &voter, &voter], "2 gateways and 3 nodes answer. Any one of them may fail."),
+            (vec![&voter, &voter, &learner], "2 gateways and 3 nodes answer. A gateway may fail, but no voter."),
+            (
+                vec![&voter, &voter, &silent],
+                "The node a:1 does not answer. If another voter fails, changes are refused.",
+            ),
+            (vec![&voter, &voter, &voter, &voter, &silent], "The node a:1 does not answer. 1 more voter may fail"),
+        ] {
+            let cluster = Cluster {
+                has_leader: true,
+                regions: vec![Region::default()],
+                gateways: vec![ClusterGateway::default(); 2],
+                nodes: nodes.into_iter().cloned().collect(),
+                ..Cluster::default()
+            };
+            let (headline, details) = headline(Some(&cluster), None, Timestamp(0));
+            assert!(format!("{headline} {details}").starts_with(expected), "{headline} {details}");
+        }
+    }
 
     #[test]
     fn the_headline_has_the_worst_fact_that_the_visitor_may_know() {

@@ -1,6 +1,6 @@
 //! The state of the cluster in words, for its page and for the overview. Pure.
 
-use roadstead_gateway::api::{Cluster, ClusterGateway};
+use roadstead_gateway::api::Cluster;
 
 use crate::components::Sign;
 use crate::format::{self, count, counted};
@@ -39,8 +39,16 @@ pub fn summary(cluster: &Cluster) -> ClusterSummary {
         _ if !cluster.has_leader => "This gateway answers".to_owned(),
         _ => format!("{gateways} and {} answer", counted(nodes, "node")),
     };
-    let problems = [of_nodes(cluster), of_stores(cluster), of_gateways(cluster)];
+    let problems = [of_nodes(cluster), of_stores(cluster), of_clocks(cluster), of_versions(cluster)];
     ClusterSummary { sentence, problems: problems.into_iter().flatten().collect() }
+}
+
+/// How many more voters may fail before changes are refused. `None` without a leader, or if the voters are unknown.
+pub fn spare_voters(cluster: &Cluster) -> Option<usize> {
+    let voters = || cluster.nodes.iter().filter(|node| node.is_voter == Some(true));
+    let working = voters().filter(|node| node.error.is_none() && node.problem.is_none()).count();
+    let total = voters().count();
+    (cluster.has_leader && total > 0).then(|| working.saturating_sub(total / 2 + 1))
 }
 
 fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
@@ -53,16 +61,24 @@ fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
     }
     let silent: Vec<&str> =
         cluster.nodes.iter().filter(|node| node.error.is_some()).map(|node| &*node.address).collect();
-    let advice = "“roadstead cluster status” shows how many more may fail.";
+    let advice = match spare_voters(cluster) {
+        None => "“roadstead cluster status” shows how many more may fail.".to_owned(),
+        Some(0) => "If another voter fails, changes are refused.".to_owned(),
+        Some(spare) => format!("{} may fail without an effect.", counted(spare as u64, "more voter")),
+    };
     match silent[..] {
         [] => {}
-        [node] => problems.push(ClusterProblem::warning(format!("The node {node} does not answer."), advice)),
+        [node] => problems.push(ClusterProblem::warning(format!("The node {node} does not answer."), &advice)),
         _ => problems.push(ClusterProblem::warning(
             format!("{} of {} nodes do not answer.", silent.len(), cluster.nodes.len()),
             format!("They are {}. {advice}", format::list(&silent)),
         )),
     }
     for node in &cluster.nodes {
+        if let Some(problem) = &node.problem {
+            let fact = format!("The node {} reports a problem.", node.address);
+            problems.push(ClusterProblem::warning(fact, format!("{} {advice}", format::sentence(problem))));
+        }
         if let Some(lag) = node.lag.filter(|lag| *lag > LAG_MAX) {
             problems.push(ClusterProblem::warning(
                 format!("The node {} is {} changes behind.", node.address, count(lag)),
@@ -88,32 +104,47 @@ fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
     problems.collect()
 }
 
-fn of_gateways(cluster: &Cluster) -> Vec<ClusterProblem> {
+fn of_clocks(cluster: &Cluster) -> Vec<ClusterProblem> {
     let clocks = cluster.wrong_clocks.iter().map(|clock| {
         ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of that machine.")
     });
-    let newest = newest_version(&cluster.gateways);
-    let older = match cluster.gateways.iter().filter(|gateway| gateway.version != newest).count() {
-        0 => None,
-        1 => Some("One gateway runs an older version.".to_owned()),
-        older => Some(format!("{older} gateways run an older version.")),
-    };
-    let older = older.map(|fact| ClusterProblem::warning(fact, format!("Finish the upgrade to {newest}.")));
-    clocks.chain(older).collect()
+    clocks.collect()
 }
 
-pub fn newest_version(gateways: &[ClusterGateway]) -> &str {
+fn of_versions(cluster: &Cluster) -> Vec<ClusterProblem> {
+    let newest = newest_version(cluster);
+    let gateways = cluster.gateways.iter().filter(|gateway| gateway.version != newest).count();
+    let nodes = cluster.nodes.iter().filter(|node| node.version.as_deref().is_some_and(|own| own != newest)).count();
+    let problems = [(nodes, "node"), (gateways, "gateway")].into_iter().filter_map(|(older, noun)| {
+        let fact = match older {
+            0 => return None,
+            1 => format!("One {noun} runs an older version."),
+            _ => format!("{older} {noun}s run an older version."),
+        };
+        Some(ClusterProblem::warning(fact, format!("Finish the upgrade to {newest}.")))
+    });
+    problems.collect()
+}
+
+pub fn newest_version(cluster: &Cluster) -> &str {
     let order = |version: &&str| {
         let numbers: Vec<u64> = version.split(['.', '-']).take(3).map(|part| part.parse().unwrap_or(0)).collect();
         // A release is newer than its release candidates.
         (numbers, !version.contains('-'))
     };
-    gateways.iter().map(|gateway| gateway.version.as_str()).max_by_key(order).unwrap_or_default()
+    let of_nodes = cluster.nodes.iter().filter_map(|node| node.version.as_deref());
+    cluster
+        .gateways
+        .iter()
+        .map(|gateway| gateway.version.as_str())
+        .chain(of_nodes)
+        .max_by_key(order)
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::{ClusterNode, Region};
+    use roadstead_gateway::api::{ClusterGateway, ClusterNode, Region};
 
     use super::*;
 

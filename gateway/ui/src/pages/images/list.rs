@@ -4,7 +4,7 @@ use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use roadstead_gateway::api::{Image, ImageCounts, ImageKind, ImageOrder, Images};
 
-use crate::components::{Bar, Excerpt, ImageName};
+use crate::components::{Bar, Excerpt, ImageName, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{bytes, count, counted};
@@ -81,6 +81,7 @@ fn number_of(counts: &ImageCounts, kind: Option<ImageKind>) -> u64 {
         Some(ImageKind::Hardened) => counts.hardened,
         Some(ImageKind::Replaceable) => counts.replaceable,
         Some(ImageKind::Unused) => counts.unused,
+        Some(ImageKind::Failing) => counts.failing,
     }
 }
 
@@ -90,6 +91,7 @@ fn filters(query: &Fields, counts: &ImageCounts, current: Option<ImageKind>) -> 
         ("Hardened", Some(ImageKind::Hardened)),
         ("Hardened one exists", Some(ImageKind::Replaceable)),
         ("Unused for 30 days", Some(ImageKind::Unused)),
+        ("Failing", Some(ImageKind::Failing)),
     ];
     let filter = |(label, kind): (&str, Option<ImageKind>)| {
         let link = query.clone().with("only", kind.map_or("", ImageKind::name)).with("page", "").link(PATH);
@@ -114,6 +116,10 @@ impl ListPage<'_> {
     fn name(&self, image: &Image) -> ImageName {
         let name = ImageName::new(&image.image);
         if image.registry_id.is_some() { name.linked(image.registry_id) } else { name }
+    }
+
+    fn failure(&self, image: &Image) -> Option<State> {
+        Some(State::new(Sign::Bad, format!("failed {}", self.visit.clock.text(image.failed_at.as_ref()?))))
     }
 
     fn bar(&self, image: &Image) -> Bar {

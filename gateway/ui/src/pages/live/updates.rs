@@ -3,7 +3,7 @@
 //! All streams wake at the same instant, once a second. The first stream of an [`Audience`] reads the API with its own session and
 //! renders the update. The others send the same bytes.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -23,10 +23,10 @@ use crate::format::LocalClock;
 use crate::visit::Visit;
 
 const STREAMS_MAX: usize = 1000;
-/// For one role in one group. Leaves room for the others.
-const STREAMS_OF_A_ROLE_MAX: usize = 150;
-/// Each time zone costs a rendering, and visitors choose their zone.
-const ZONES_OF_A_ROLE_MAX: usize = 6;
+/// The most streams and time zones for one role in one group, and for one token or person. Each leaves room for the others. A zone
+/// costs a rendering, and visitors choose their zone.
+const OF_A_ROLE_MAX: (usize, usize) = (150, 6);
+const OF_A_CALLER_MAX: (usize, usize) = (100, 3);
 /// The browser then connects again, and its session cookie is checked again.
 const STREAM_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// A revoked token gets updates for at most this many seconds.
@@ -65,29 +65,36 @@ struct Update {
 
 type SharedUpdate = tokio::sync::Mutex<Update>;
 
+/// An open stream, as the limits count it.
+struct Subscription {
+    audience: Audience,
+    caller: String,
+    update: Arc<SharedUpdate>,
+}
+
 pub struct Updates {
     backend: Backend,
     /// Seconds are counted from here.
     began: Instant,
-    /// Each open stream holds a strong reference.
-    audiences: Mutex<HashMap<Audience, Weak<SharedUpdate>>>,
+    subscriptions: Mutex<Vec<Weak<Subscription>>>,
 }
 
 impl Updates {
     pub fn new(backend: &Backend) -> Self {
-        Self { backend: backend.clone(), began: Instant::now(), audiences: Mutex::default() }
+        Self { backend: backend.clone(), began: Instant::now(), subscriptions: Mutex::default() }
     }
 
     pub fn stream(self: &Arc<Self>, visit: Visit) -> Response {
         // The second header keeps nginx from buffering the events.
         let headers = [(CONTENT_TYPE.as_str(), "text/event-stream"), ("x-accel-buffering", "no")];
         let audience = Audience::of(&visit.caller, &visit.clock);
-        let Some(update) = self.join(audience) else { return (headers, TOO_MANY).into_response() };
+        let Some(subscription) = self.join(audience, &visit.caller.name) else {
+            return (headers, TOO_MANY).into_response();
+        };
         let viewer = Viewer {
             updates: Arc::clone(self),
             visit,
-            audience,
-            update,
+            subscription,
             sent_version: 0,
             checked_in: self.second(),
             ends_at: Instant::now() + STREAM_LIFETIME,
@@ -101,20 +108,28 @@ impl Updates {
     }
 
     /// `None` if too many streams are open.
-    fn join(&self, audience: Audience) -> Option<Arc<SharedUpdate>> {
-        let mut audiences = self.audiences.lock().unwrap_or_else(PoisonError::into_inner);
-        audiences.retain(|_, update| update.strong_count() > 0);
-        let all: usize = audiences.values().map(Weak::strong_count).sum();
-        let alike =
-            || audiences.iter().filter(|(other, _)| other.group == audience.group && other.role == audience.role);
-        let streams: usize = alike().map(|(_, update)| update.strong_count()).sum();
-        let other_zones = alike().filter(|(other, _)| **other != audience).count();
-        if all >= STREAMS_MAX || streams >= STREAMS_OF_A_ROLE_MAX || other_zones >= ZONES_OF_A_ROLE_MAX {
+    fn join(&self, audience: Audience, caller: &str) -> Option<Arc<Subscription>> {
+        let mut subscriptions = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+        subscriptions.retain(|subscription| subscription.strong_count() > 0);
+        let mut of_role: Vec<_> = subscriptions.iter().filter_map(Weak::upgrade).collect();
+        of_role.retain(|other| other.audience.group == audience.group && other.audience.role == audience.role);
+        let of_caller: Vec<_> = of_role.iter().filter(|other| other.caller == caller).cloned().collect();
+        let is_full = |open: &[Arc<Subscription>], (streams, zones): (usize, usize)| {
+            let others: HashSet<_> =
+                open.iter().map(|other| other.audience).filter(|other| *other != audience).collect();
+            open.len() >= streams || others.len() >= zones
+        };
+        if subscriptions.len() >= STREAMS_MAX
+            || is_full(&of_role, OF_A_ROLE_MAX)
+            || is_full(&of_caller, OF_A_CALLER_MAX)
+        {
             return None;
         }
-        let update = audiences.get(&audience).and_then(Weak::upgrade).unwrap_or_default();
-        audiences.insert(audience, Arc::downgrade(&update));
-        Some(update)
+        let update = of_role.iter().find(|other| other.audience == audience).map(|other| Arc::clone(&other.update));
+        let subscription =
+            Arc::new(Subscription { audience, caller: caller.to_owned(), update: update.unwrap_or_default() });
+        subscriptions.push(Arc::downgrade(&subscription));
+        Some(subscription)
     }
 
     fn second(&self) -> u64 {
@@ -126,8 +141,7 @@ impl Updates {
 struct Viewer {
     updates: Arc<Updates>,
     visit: Visit,
-    audience: Audience,
-    update: Arc<SharedUpdate>,
+    subscription: Arc<Subscription>,
     sent_version: u64,
     /// The second in which the token was last checked.
     checked_in: u64,
@@ -148,7 +162,7 @@ impl Viewer {
                 self.check_token().await?;
                 self.checked_in = second;
             }
-            let mut update = self.update.lock().await;
+            let mut update = self.subscription.update.lock().await;
             if update.second < second {
                 let event = self.render().await?;
                 let version = update.version + u64::from(event != update.event);
@@ -165,7 +179,8 @@ impl Viewer {
     /// `None` if the session has ended, or its token belongs to another audience now.
     async fn check_token(&self) -> Option<()> {
         let caller: Caller = self.visit.api.get("/api/v1/whoami").await.ok()?;
-        (!self.visit.is_signed_out() && Audience::of(&caller, &self.visit.clock) == self.audience).then_some(())
+        (!self.visit.is_signed_out() && Audience::of(&caller, &self.visit.clock) == self.subscription.audience)
+            .then_some(())
     }
 
     async fn render(&self) -> Option<Bytes> {

@@ -17,10 +17,10 @@ use roadstead_gateway::api::FullRegistry;
 use self::problems::Problem;
 use self::savings::SavingsSection;
 use super::cluster;
-use super::upstream_health::UpstreamHealth;
+use super::upstream_health::{UpstreamHealth, UpstreamTable};
 use crate::components::{Command, Sign, Unavailable};
 use crate::error::Result;
-use crate::format::{self, counted};
+use crate::format::counted;
 use crate::visit::Visit;
 
 const PROBLEMS_SHOWN: usize = 5;
@@ -44,14 +44,15 @@ struct Overview<'a> {
     /// The registry of the first steps.
     registry: Option<FullRegistry>,
     /// Those with problems first.
-    upstreams: Vec<UpstreamHealth>,
+    upstreams: UpstreamTable,
+    upstream_count: usize,
 }
 
 async fn show(visit: Visit) -> Result {
     let mut upstreams = UpstreamHealth::of(&visit, visit.upstreams().await?).await;
-    upstreams.sort_by_key(|health| health.state.sign != Sign::Bad);
+    upstreams.sort_by_key(|health| health.state.sign.min(Sign::Well));
     let mut problems = problems::find(&visit, &upstreams).await;
-    let healthy = upstreams.iter().filter(|health| health.state.sign != Sign::Bad).count() as u64;
+    let healthy = upstreams.iter().filter(|health| health.state.sign >= Sign::Well).count() as u64;
     let mut answering = String::new();
     if visit.is_admin()
         && let Ok(cluster) = visit.api.get("/api/v1/cluster").await
@@ -89,5 +90,10 @@ async fn show(visit: Visit) -> Result {
             "A registry gives clients one address, and asks its upstreams for images.".to_owned(),
         ),
     };
-    visit.page("Overview", &Overview { visit: &visit, headline, remark, problems, well, savings, registry, upstreams })
+    let upstream_count = upstreams.len();
+    upstreams.truncate(UPSTREAMS_SHOWN);
+    let upstreams = UpstreamTable { rows: upstreams };
+    let page =
+        Overview { visit: &visit, headline, remark, problems, well, savings, registry, upstreams, upstream_count };
+    visit.page("Overview", &page)
 }

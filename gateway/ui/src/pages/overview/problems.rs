@@ -35,6 +35,7 @@ pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
     let why = if failing.len() == 1 { visit.api.get::<Why>("/api/v1/why?limit=1").await.ok() } else { None };
     let mut problems: Vec<_> =
         failing.into_iter().map(|(upstream, failure)| of_upstream(visit, upstream, failure, why.as_ref())).collect();
+    problems.extend(upstreams.iter().filter_map(of_pull_limit));
     let expiries: Vec<Expiry> = visit.api.get("/api/v1/expiries?per_page=100").await.unwrap_or_default();
     let near = expiries.iter().filter(|expiry| (-7..=EXPIRY_WARNING_DAYS).contains(&expiry.days_left));
     problems.extend(near.map(|expiry| of_expiry(visit, expiry)));
@@ -78,6 +79,26 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
         consequence: format!("{cause} Cached images are still served."),
         actions,
     }
+}
+
+/// `None` for an upstream that fails, which is a problem already.
+fn of_pull_limit(health: &UpstreamHealth) -> Option<Problem> {
+    let FullUpstream { common, failure, pull_limit, .. } = &health.upstream;
+    let limit = pull_limit.as_ref().filter(|limit| limit.is_low && failure.is_none())?;
+    let (pulls, consequence) = match limit.remaining {
+        0 => ("no more pulls".to_owned(), "Cached images are still served. Pulls of other images fail."),
+        left => {
+            (counted(left, "more pull"), "Tags stay valid for longer until then. Images that are not cached count.")
+        }
+    };
+    let fact = format!("“{}” allows {pulls} until {}", common.name, health.pulls_left.as_ref()?.until);
+    Some(Problem {
+        sign: Sign::Warn,
+        headline: format!("{fact}."),
+        fact,
+        consequence: consequence.to_owned(),
+        actions: vec![("See who uses them", format!("/ui/upstreams/{}#limit", common.id))],
+    })
 }
 
 fn of_expiry(visit: &Visit, expiry: &Expiry) -> Problem {

@@ -1,4 +1,5 @@
 //! The commands and files that set up each client, as in `docs/users/clients.md` and `docs/users/ci.md`.
+//! A test compares the files with those of `roadstead client-config`.
 
 use askama::Template;
 use roadstead_gateway::api::FullRegistry;
@@ -38,8 +39,13 @@ impl Clients {
                 "\n\n[{mirror}.header]\n  # printf 'ci:%s' TOKEN | base64 -w0\n  authorization = \"Basic BASE64\""
             );
         }
+        let itself = if insecure.is_empty() {
+            String::new()
+        } else {
+            format!("[[registry]]\nlocation = \"{host}\"{insecure}\n\n")
+        };
         let podman = format!(
-            "[[registry]]\nlocation = \"docker.io\"\n\n[[registry.mirror]]\nlocation = \"{host}/{path}\"{insecure}"
+            "{itself}[[registry]]\nlocation = \"docker.io\"\n\n[[registry.mirror]]\nlocation = \"{host}/{path}\"{insecure}"
         );
         let gitlab = format!(
             "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \

@@ -19,7 +19,9 @@ use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use http::Method;
-use roadstead_gateway::api::{FullRegistry, LinkPosition, Refusals, RegistryUpstream, Rule, Savings, ScheduledWarmUp};
+use roadstead_gateway::api::{
+    FullRegistry, FullUpstream, LinkPosition, Refusals, RegistryUpstream, Rule, Savings, ScheduledWarmUp,
+};
 use serde::de::IgnoredAny;
 
 use self::clients::Clients;
@@ -131,7 +133,8 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 
 async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
     let link_of = |id: u64| registry.registry_upstreams.iter().find(|link| link.upstream_id == id);
-    let mut upstreams = visit.upstreams().await?;
+    let of_its_group = Fields::default().with("group_id", registry.common.group_id);
+    let mut upstreams: Vec<FullUpstream> = visit.api.list("/api/v1/upstreams", of_its_group).await?;
     upstreams.retain(|upstream| link_of(upstream.common.id).is_some());
     let place = |health: UpstreamHealth| {
         let link = link_of(health.upstream.common.id)?.clone();

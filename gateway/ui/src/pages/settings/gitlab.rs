@@ -4,12 +4,12 @@ use askama::Template;
 use axum::Router;
 use axum::routing::{get, post};
 use http::Method;
-use roadstead_gateway::api::{GitLab, GitLabFields, ProjectRule};
+use roadstead_gateway::api::{GitLab, GitLabChange, GitLabFields, ProjectRule};
 
 use super::frame::{GITLAB, Headline};
 use super::grant::{self, Groups, ROLES};
 use crate::components::{Command, Excerpt, Form, Question};
-use crate::error::{PageError, Result, optional};
+use crate::error::{PageError, RULES_CONFLICT, Result, optional};
 use crate::fields::Fields;
 use crate::format::counted;
 use crate::visit::Visit;
@@ -35,12 +35,18 @@ struct GitLabPage<'a> {
     form: &'a Form,
 }
 
-async fn read(visit: &Visit) -> Result<GitLabFields> {
-    Ok(visit.api.get::<GitLab>(API).await?.settings)
+async fn read(visit: &Visit) -> Result<GitLabChange> {
+    let GitLab { settings, updated_at } = visit.api.get(API).await?;
+    Ok(GitLabChange { settings, if_updated_at: Some(updated_at) })
 }
 
-async fn write(visit: &Visit, instance: &GitLabFields) -> Result<GitLab> {
-    visit.api.send(Method::PUT, API, instance).await
+/// Replaces the settings, unless the instance has changed since it was read.
+async fn write(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
+    match visit.api.send::<GitLab>(Method::PUT, API, change).await {
+        Ok(_) => visit.done(GITLAB.path, notice),
+        Err(error) if error.is_conflict() => visit.done(GITLAB.path, RULES_CONFLICT),
+        Err(error) => Err(error),
+    }
 }
 
 async fn show(visit: Visit) -> Result {
@@ -51,7 +57,7 @@ async fn show(visit: Visit) -> Result {
 }
 
 async fn page(visit: &Visit, mut form: Form) -> Result {
-    let instance = optional(read(visit).await)?;
+    let instance = optional(read(visit).await)?.map(|stored| stored.settings);
     if let Some(instance) = instance.as_ref().filter(|_| !form.values.has("url")) {
         form.values = form.values.with("url", &instance.url);
     }
@@ -84,9 +90,11 @@ fn headline(url: Option<&str>, rules: u64) -> Headline {
 }
 
 async fn set_url(visit: Visit) -> Result {
-    let rules = optional(read(&visit).await)?.map(|instance| instance.rules).unwrap_or_default();
-    match write(&visit, &GitLabFields { url: visit.form.text("url").to_owned(), rules }).await {
-        Ok(_) => visit.done(GITLAB.path, "The address of GitLab is saved."),
+    let stored = optional(read(&visit).await)?;
+    let (rules, if_updated_at) = stored.map(|stored| (stored.settings.rules, stored.if_updated_at)).unwrap_or_default();
+    let settings = GitLabFields { url: visit.form.text("url").to_owned(), rules };
+    match write(&visit, &GitLabChange { settings, if_updated_at }, "The address of GitLab is saved.").await {
+        Ok(response) => Ok(response),
         Err(error) => page(&visit, Form::refused(&visit.form, error)?).await,
     }
 }
@@ -96,12 +104,13 @@ async fn set_rule(visit: Visit) -> Result {
     let project = visit.form.text("project");
     let rule = ProjectRule { project: project.to_owned(), group_id, role };
     let mut instance = read(&visit).await?;
-    match instance.rules.iter_mut().find(|other| other.project == project) {
+    match instance.settings.rules.iter_mut().find(|other| other.project == project) {
         Some(other) => *other = rule,
-        None => instance.rules.push(rule),
+        None => instance.settings.rules.push(rule),
     }
-    let Err(mut error) = write(&visit, &instance).await else {
-        return visit.done(GITLAB.path, format!("The rule for {project} is saved."));
+    let mut error = match write(&visit, &instance, &format!("The rule for {project} is saved.")).await {
+        Ok(response) => return Ok(response),
+        Err(error) => error,
     };
     // The API names the rule by its number: `rule 3: project can't be blank`.
     if let Some((_, reason)) = error.message.split_once(": project ") {
@@ -113,7 +122,8 @@ async fn set_rule(visit: Visit) -> Result {
 async fn delete_rule(visit: Visit) -> Result {
     let mut instance = read(&visit).await?;
     let project = visit.form.text("project");
-    let index = instance.rules.iter().position(|rule| rule.project == project).ok_or_else(PageError::not_found)?;
+    let rules = &mut instance.settings.rules;
+    let index = rules.iter().position(|rule| rule.project == project).ok_or_else(PageError::not_found)?;
     let question = Question {
         title: "Delete the rule?".to_owned(),
         consequence: format!("Jobs of {project} are then refused, unless another rule matches their project."),
@@ -124,13 +134,12 @@ async fn delete_rule(visit: Visit) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    instance.rules.remove(index);
-    write(&visit, &instance).await?;
-    visit.done(GITLAB.path, format!("The rule for {project} is deleted."))
+    rules.remove(index);
+    write(&visit, &instance, &format!("The rule for {project} is deleted.")).await
 }
 
 async fn delete(visit: Visit) -> Result {
-    let GitLabFields { url, rules } = read(&visit).await?;
+    let GitLabFields { url, rules } = read(&visit).await?.settings;
     let question = Question {
         title: "Stop accepting job tokens?".to_owned(),
         consequence: match rules.len() as u64 {

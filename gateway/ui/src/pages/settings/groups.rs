@@ -44,13 +44,15 @@ async fn show(visit: Visit) -> Result {
 }
 
 async fn list(visit: &Visit, form: &Form) -> Result {
-    let all = Groups::read(visit).await?;
+    let list = visit.api.long_list::<Group>(API, Fields::default()).await?;
     let registries = visit.registries().await?;
     let upstreams = visit.upstreams().await?;
     let tokens: Vec<Token> =
         if visit.is_admin() { visit.api.list("/api/v1/tokens", Fields::default()).await? } else { Vec::new() };
-    let rows = Excerpt::page(GROUPS.path, &visit.query, "groups", all.0.len());
-    let groups = rows.of(&all.0).iter().map(|group| {
+    let rows = Excerpt::page(GROUPS.path, &visit.query, "groups", list.total);
+    let shown = list.rows(&visit.api, rows.range()).await?;
+    let all = Groups(list.entries);
+    let groups = shown.iter().map(|group| {
         let counts = [
             (registries.iter().filter(|registry| registry.common.group_id == group.id).count(), "registry"),
             (upstreams.iter().filter(|upstream| upstream.common.group_id == group.id).count(), "upstream"),
@@ -64,11 +66,12 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     });
     let groups = groups.collect();
     let own = (!visit.is_admin()).then(|| all.path(&visit.caller.group_id));
-    GROUPS.form_page(visit, form, &GroupsPage { visit, headline: headline(&all.0, own), groups, rows, form })
+    let headline = headline(&all.0, list.total, own);
+    GROUPS.form_page(visit, form, &GroupsPage { visit, headline, groups, rows, form })
 }
 
 /// `own` is the group of a visitor who is no admin.
-fn headline(groups: &[Group], own: Option<String>) -> Headline {
+fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
     let purpose = "A group has its own registries, upstreams and tokens, and does not see those of the others.";
     match (own, groups) {
         (Some(own), _) => Headline::new(
@@ -76,7 +79,7 @@ fn headline(groups: &[Group], own: Option<String>) -> Headline {
             "Creating and deleting groups takes the role admin.",
         ),
         (None, [only]) => Headline::new(format!("Everything belongs to one group, “{}”.", only.path), purpose),
-        (None, _) => Headline::new(format!("{} share this cache.", counted(groups.len() as u64, "group")), purpose),
+        (None, _) => Headline::new(format!("{} share this cache.", counted(total as u64, "group")), purpose),
     }
 }
 
@@ -129,7 +132,7 @@ mod tests {
             (3, None, "3 groups share this cache."),
             (3, Some("shop"), "You belong to the group “shop”."),
         ] {
-            assert_eq!(headline(&vec![group.clone(); count], own.map(str::to_owned)).text, expected);
+            assert_eq!(headline(&vec![group.clone(); count], count, own.map(str::to_owned)).text, expected);
         }
     }
 }

@@ -88,13 +88,21 @@ async fn show(visit: Visit) -> Result {
 }
 
 async fn list(visit: &Visit, form: &Form) -> Result {
-    let mut tokens: Vec<Token> =
-        visit.api.list(API, Fields::default().with("group_id", visit.query.text("group"))).await?;
+    let query = Fields::default().with("group_id", visit.query.text("group"));
+    let mut all = visit.api.long_list::<Token>(API, query).await?;
     let now = visit.clock.now;
-    tokens.sort_by_cached_key(|token| (!expires_soon(token, now), token.name.clone()));
+    all.entries.sort_by_cached_key(|token| (!expires_soon(token, now), token.name.clone()));
+    let headline = if all.is_complete() {
+        headline(&all.entries, now)
+    } else {
+        let order =
+            format!("The first {} are sorted, and the others follow.", counted(all.entries.len() as u64, "token"));
+        Headline::new(format!("There are {}.", counted(all.total as u64, "token")), order)
+    };
     let groups = Groups::read(visit).await?;
-    let rows = Excerpt::page(TOKENS.path, &visit.query, "tokens", tokens.len());
-    TOKENS.form_page(visit, form, &TokensPage { visit, headline: headline(&tokens, now), tokens, rows, groups, form })
+    let rows = Excerpt::page(TOKENS.path, &visit.query, "tokens", all.total);
+    let tokens = all.rows(&visit.api, rows.range()).await?;
+    TOKENS.form_page(visit, form, &TokensPage { visit, headline, tokens, rows, groups, form })
 }
 
 fn expires_soon(token: &Token, now: Timestamp) -> bool {

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::response::{Html, IntoResponse as _};
-use http::Method;
+use http::{Method, StatusCode};
 use roadstead_gateway::api::{ConnectionFields, ConnectionTest};
 
 use crate::components::{Form, Prose, Sign};
@@ -11,17 +11,23 @@ use crate::fields::Fields;
 use crate::visit::Visit;
 
 /// The steps of a test: the title if it has passed, if it has failed, and if it was not tried.
-const STEPS: [[&str; 3]; 3] = [
+const STEPS: [[&str; 3]; 4] = [
     ["Connected", "The connection failed", "Connect"],
+    ["Its certificate is valid", "Its certificate is not accepted", "Check its certificate"],
     ["It is a registry", "It does not answer as a registry", "Check that it is a registry"],
     ["It lets us in", "Signing in failed", "Sign in"],
 ];
+const CONNECT: usize = 0;
+const CERTIFICATE: usize = 1;
+const REGISTRY: usize = 2;
+const SIGN_IN: usize = 3;
 
 #[derive(Default, Template)]
 #[template(path = "upstreams/connection_test.html")]
 pub struct TestResult {
     /// How many steps have passed; `None` before a test.
     passed: Option<usize>,
+    is_plain_http: bool,
     error: String,
     /// Why the test was not run.
     refusal: Option<PageError>,
@@ -46,8 +52,15 @@ impl TestResult {
             Ok(test) => test.result.map(|text| text.trim_start_matches("Error: ").to_owned()),
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),
         };
+        if let Some(reason) = error.as_deref().and_then(|text| text.strip_prefix("not tested: ")) {
+            return Ok(Self {
+                refusal: Some(PageError::new(StatusCode::TOO_MANY_REQUESTS, reason)),
+                ..Self::default()
+            });
+        }
         Ok(Self {
             passed: Some(error.as_deref().map_or(STEPS.len(), steps_before)),
+            is_plain_http: visit.form.text("url").to_ascii_lowercase().starts_with("http://"),
             error: error.unwrap_or_default(),
             refusal: None,
             time: visit.clock.format(visit.clock.now, "%H:%M:%S"),
@@ -56,7 +69,7 @@ impl TestResult {
 
     /// The form as it was tested, with the field that is at fault.
     pub fn form(&self, values: &Fields) -> Form {
-        let refused = (self.passed == Some(2))
+        let refused = (self.passed == Some(SIGN_IN))
             .then(|| PageError::field("password", "the upstream refuses this user name or password"));
         Form { values: values.clone(), error: self.refusal.clone().or(refused) }
     }
@@ -64,6 +77,12 @@ impl TestResult {
     /// The answer to the automatic test. It also replaces the headline, which may tell of an earlier test.
     pub fn update(&self, name: &str) -> Result {
         Ok(Html(TestUpdate { headline: self.headline(name), test: self }.render()?).into_response())
+    }
+
+    /// The steps with their numbers. Plain HTTP has no certificate, unless it redirects to one that fails.
+    fn steps(&self) -> Vec<(usize, [&'static str; 3])> {
+        let has_certificate = !self.is_plain_http || self.passed == Some(CERTIFICATE);
+        STEPS.into_iter().enumerate().filter(|(step, _)| *step != CERTIFICATE || has_certificate).collect()
     }
 
     pub fn has_passed(&self) -> bool {
@@ -77,19 +96,38 @@ impl TestResult {
     pub fn headline(&self, name: &str) -> Option<String> {
         let name = if name.is_empty() { "The upstream".to_owned() } else { format!("“{name}”") };
         Some(match self.passed? {
-            0 => format!("{name} cannot be reached with these settings."),
-            1 => format!("{name} does not answer as a registry."),
-            2 => format!("{name} refuses this sign-in."),
+            CONNECT => format!("{name} cannot be reached with these settings."),
+            CERTIFICATE => format!("{name} has a certificate that is not accepted."),
+            REGISTRY => format!("{name} does not answer as a registry."),
+            SIGN_IN => format!("{name} refuses this sign-in."),
             _ => format!("{name} answers and lets us in."),
         })
     }
 }
 
-/// The API reports an answer of the upstream as `401 - Unauthorized`.
+/// The API reports an answer of the upstream as `401 - Unauthorized`, and a refused certificate in the words of rustls.
 fn steps_before(error: &str) -> usize {
     match error.split_once(" - ").and_then(|(status, _)| status.parse::<u16>().ok()) {
-        Some(401 | 403) => 2,
-        Some(_) => 1,
-        None => 0,
+        Some(401 | 403) => SIGN_IN,
+        Some(_) => REGISTRY,
+        None if error.contains("invalid peer certificate") => CERTIFICATE,
+        None => CONNECT,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_belongs_to_the_step_that_causes_it() {
+        for (error, step) in [
+            ("Connection timeout", CONNECT),
+            ("Connection failed: client error (Connect): invalid peer certificate: UnknownIssuer", CERTIFICATE),
+            ("404 - Not Found", REGISTRY),
+            ("401 - Unauthorized", SIGN_IN),
+        ] {
+            assert_eq!(steps_before(error), step, "{error}");
+        }
     }
 }

@@ -6,11 +6,13 @@
 //! | `add` | a new upstream for a registry, or one that exists |
 //! | `settings` | the form's values from an upstream, and the fields of the API from the form (pure) |
 //! | `connection_test` | runs the test, and tells its result in steps |
+//! | `pull_limit` | what is left of the upstream's pull limit, and which accounts used it |
 //! | `rules` | adds and deletes rules |
 //! | `remove` | removes an upstream from a registry, purges its cache, deletes it |
 
 mod add;
 mod connection_test;
+mod pull_limit;
 mod remove;
 mod rules;
 mod settings;
@@ -24,11 +26,13 @@ use roadstead_gateway::api::{FullRegistry, FullUpstream};
 use serde::de::IgnoredAny;
 
 use self::connection_test::TestResult;
+use self::pull_limit::PullLimitSection;
 pub use self::rules::RuleText;
-use super::upstream_health::UpstreamHealth;
+use super::upstream_health::{UpstreamHealth, UpstreamTable};
 use crate::api::V4;
 use crate::components::{Excerpt, Form, Prose};
 use crate::error::{PageError, Result};
+use crate::fields::Fields;
 use crate::format;
 use crate::visit::Visit;
 
@@ -49,19 +53,22 @@ fn address(id: u64) -> String {
 #[template(path = "upstreams/list.html")]
 struct UpstreamList {
     total: usize,
+    /// Whether `failing` counts all upstreams.
+    is_complete: bool,
     failing: usize,
     rows: Excerpt,
-    upstreams: Vec<UpstreamHealth>,
+    upstreams: UpstreamTable,
 }
 
 async fn list(visit: Visit) -> Result {
-    let mut all = visit.upstreams().await?;
-    all.sort_by_key(|upstream| upstream.failure.is_none());
-    let total = all.len();
-    let failing = all.iter().filter(|upstream| upstream.failure.is_some()).count();
-    let rows = Excerpt::page("/ui/upstreams", &visit.query, "page", total);
-    let shown = rows.of(&all).to_vec();
-    visit.page("Upstreams", &UpstreamList { total, failing, rows, upstreams: UpstreamHealth::of(&visit, shown).await })
+    let mut all = visit.api.long_list::<FullUpstream>("/api/v1/upstreams", Fields::default()).await?;
+    all.entries.sort_by_key(|upstream| upstream.failure.is_none());
+    let failing = all.entries.iter().filter(|upstream| upstream.failure.is_some()).count();
+    let rows = Excerpt::page("/ui/upstreams", &visit.query, "page", all.total);
+    let shown = all.rows(&visit.api, rows.range()).await?;
+    let upstreams = UpstreamTable { rows: UpstreamHealth::of(&visit, shown).await };
+    visit
+        .page("Upstreams", &UpstreamList { total: all.total, is_complete: all.is_complete(), failing, rows, upstreams })
 }
 
 #[derive(Template)]
@@ -75,6 +82,7 @@ struct UpstreamPage<'a> {
     remark: String,
     form: Form,
     test: TestResult,
+    pull_limit: Option<PullLimitSection>,
 }
 
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -99,6 +107,10 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
             format!("The last request to “{name}” failed at {}.", visit.clock.text(&failure.at)),
             failure.cause.clone(),
         ),
+        (None, None) if upstream.pull_limit.as_ref().is_some_and(|limit| limit.is_low) => (
+            format!("“{name}” is at or near its pull limit."),
+            "Cached images are still served. An account at the upstream may have a higher limit.".to_owned(),
+        ),
         (None, None) => {
             (format!("“{name}” has no known problem."), "Changes apply at once, at all gateways.".to_owned())
         }
@@ -109,7 +121,8 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
         is_used.then_some((registry, may_change))
     };
     let registries = visit.registries().await?.into_iter().filter_map(used_by).collect();
-    visit.page(name, &UpstreamPage { upstream, registries, may_change, headline, remark, form, test })
+    let pull_limit = PullLimitSection::read(visit, upstream).await;
+    visit.page(name, &UpstreamPage { upstream, registries, may_change, headline, remark, form, test, pull_limit })
 }
 
 /// Tests the connection, or saves. A changed connection is tested first, unless the visitor has seen that test fail.

@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 
 use super::address;
 use crate::components::{ImageName, Question};
-use crate::error::{PageError, Result};
+use crate::error::{PageError, RULES_CONFLICT, Result};
 use crate::fields::Fields;
 use crate::format::{counted, sentence};
 use crate::visit::Visit;
@@ -70,9 +70,9 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
         return Ok(page);
     }
     let notice = format!("The rule “{rule}” applies now.");
-    let mut rules = without(upstream.rules, &rule.to_string());
+    let mut rules = without(&upstream.rules, &rule.to_string());
     rules.push(rule);
-    save(&visit, id, rules, notice).await
+    save(&visit, &upstream, rules, notice).await
 }
 
 async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> String {
@@ -104,17 +104,21 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    save(&visit, id, without(upstream.rules, rule), format!("The rule “{rule}” was deleted.")).await
+    save(&visit, &upstream, without(&upstream.rules, rule), format!("The rule “{rule}” was deleted.")).await
 }
 
 /// Rules are named by their text, because their positions may have changed since the page was shown.
-fn without(mut rules: Vec<Rule>, text: &str) -> Vec<Rule> {
-    rules.retain(|rule| rule.to_string() != text);
-    rules
+fn without(rules: &[Rule], text: &str) -> Vec<Rule> {
+    rules.iter().filter(|rule| rule.to_string() != text).cloned().collect()
 }
 
-async fn save(visit: &Visit, id: u64, rules: Vec<Rule>, notice: String) -> Result {
-    let _: IgnoredAny =
-        visit.api.send(Method::PUT, &format!("/api/v1/upstreams/{id}/rules"), &RuleList { rules }).await?;
-    visit.done(&address(id), notice)
+/// Replaces the rules, unless the upstream has changed since it was read.
+async fn save(visit: &Visit, read: &FullUpstream, rules: Vec<Rule>, notice: String) -> Result {
+    let id = read.common.id;
+    let list = RuleList { rules, if_updated_at: Some(read.common.updated_at.clone()) };
+    match visit.api.send::<IgnoredAny>(Method::PUT, &format!("/api/v1/upstreams/{id}/rules"), &list).await {
+        Ok(_) => visit.done(&address(id), notice),
+        Err(error) if error.is_conflict() => visit.done(&address(id), RULES_CONFLICT),
+        Err(error) => Err(error),
+    }
 }

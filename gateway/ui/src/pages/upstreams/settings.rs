@@ -69,7 +69,8 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
         url if url.is_empty() || url.contains("://") => url.to_owned(),
         host => format!("https://{host}"),
     };
-    let url = Some(url).filter(|url| stored.is_none_or(|stored| stored.common.url != *url));
+    // A typed password is sent with the address of its form, because the stored address may change meanwhile.
+    let url = Some(url).filter(|url| form.has("password") || stored.is_none_or(|stored| stored.common.url != *url));
     let username = form.optional("username");
     let stored_username = stored.and_then(|stored| stored.common.username.clone());
     // Stored credentials are not sent to a new address, so both parts are needed then.
@@ -102,4 +103,20 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<FullUpstre
         hardened: Some(form.has("hardened")),
         counterparts: Some(form.lines("counterparts")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typed_password_is_sent_with_the_address_of_its_form() {
+        let mut stored = FullUpstream::default();
+        stored.common.url = "https://a.example".to_owned();
+        stored.common.username = Some("me".to_owned());
+
+        assert_eq!(connection(&values(&stored), Some(&stored)), ConnectionFields::default());
+        let typed = connection(&values(&stored).with("password", "new"), Some(&stored));
+        assert_eq!(typed.url.as_deref(), Some("https://a.example"));
+    }
 }

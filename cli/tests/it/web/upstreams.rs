@@ -1,0 +1,55 @@
+//! What the pages tell about an upstream: its pull limit, its connection, and its failures.
+
+use roadstead_loadtest::registry::Fault;
+
+use super::Visitor;
+use crate::process::TIMEOUT;
+use crate::world::{TAG, World};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    assert!(!admin.open("/ui/upstreams").await.html.contains("Pulls left"));
+
+    let headers = [("ratelimit-limit", "200;w=21600"), ("ratelimit-remaining", "38;w=21600")];
+    world.upstream.set_faults(headers.map(|(name, value)| Fault::header(name, value).on_manifests()));
+    world.pull(&roadstead, TAG).await;
+
+    let headline = admin.open("/ui/").await.headline();
+    assert!(headline.starts_with("“local” allows 38 more pulls until "), "{headline}");
+    for address in ["/ui/upstreams", "/ui/upstreams/1", "/ui/registries/1"] {
+        let page = admin.open(address).await;
+        assert!(page.html.contains("38 of 200"), "{address}: {}", page.html);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_test_of_plain_http_claims_no_valid_certificate() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+
+    let url = world.upstream.url();
+    let page = admin.send("/ui/registries/1/add", &[("name", "plain"), ("url", &url), ("action", "test")]).await;
+    assert_eq!(page.headline(), "“plain” answers and lets us in.");
+    assert!(page.html.contains("It is a registry") && !page.html.contains("Its certificate"), "{}", page.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    world.upstream.set_faults([Fault::status(503, "UNAVAILABLE").on_manifests()]);
+    for tag in ["2", "3"] {
+        assert!(world.get(&roadstead, &format!("manifests/{tag}")).await.status().is_server_error());
+    }
+
+    let drawn = async {
+        let chart = "In 12 hours, 2 requests failed for any reason";
+        while !admin.send("/ui/why", &[("text", "library/demo:2")]).await.html.contains(chart) {}
+    };
+    tokio::time::timeout(TIMEOUT, drawn).await.expect("the chart has both requests");
+}

@@ -1,0 +1,40 @@
+//! What is left of the pull limit of an upstream, and which accounts used it.
+
+use askama::Template;
+use roadstead_gateway::api::{FullUpstream, ManifestDownloads, PullLimitUse};
+
+use crate::fields::Fields;
+use crate::format;
+use crate::pages::upstream_health::PullsLeft;
+use crate::visit::Visit;
+
+const ACCOUNTS_SHOWN: usize = 10;
+
+#[derive(Template)]
+#[template(path = "upstreams/pull_limit.html")]
+pub struct PullLimitSection {
+    left: PullsLeft,
+    /// Empty if the statistics cannot be read.
+    accounts: Vec<ManifestDownloads>,
+}
+
+impl askama::filters::HtmlSafe for PullLimitSection {}
+
+impl PullLimitSection {
+    /// `None` if the upstream reports no limit.
+    pub async fn read(visit: &Visit, upstream: &FullUpstream) -> Option<Self> {
+        let left = PullsLeft::new(upstream.pull_limit.as_ref()?, visit.clock);
+        let target = Fields::default().with("upstream_id", upstream.common.id).link("/api/v1/traffic/pull_limit");
+        let mut accounts = visit.api.get::<PullLimitUse>(&target).await.map(|used| used.accounts).unwrap_or_default();
+        accounts.truncate(ACCOUNTS_SHOWN);
+        Some(Self { left, accounts })
+    }
+}
+
+fn account_name(account: &ManifestDownloads) -> &str {
+    match (&account.principal, account.group_id) {
+        (Some(principal), _) => principal,
+        (None, Some(_)) => "other accounts",
+        (None, None) => "other groups",
+    }
+}
