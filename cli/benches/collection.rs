@@ -11,11 +11,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use clap::Parser;
-use roadstead_loadtest::measure::process::processor_time;
-use roadstead_loadtest::measure::{Amount, Load, Outcome, Target};
+use roadstead_loadtest::driver::process::processor_time;
+use roadstead_loadtest::driver::scenario::Load;
+use roadstead_loadtest::driver::units::Span;
+use roadstead_loadtest::driver::{Job, Work};
+use roadstead_loadtest::puller::{Access, ClientKind, Tally};
 use roadstead_loadtest::registry::{Config, Recipe, Upstream};
 use roadstead_node::testing::fill;
-use url::Url;
+use tokio_util::sync::CancellationToken;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -119,8 +122,17 @@ fn create_objects(store: &Path, entries: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-fn per_second(outcome: &Outcome) -> f64 {
-    outcome.requests as f64 / outcome.elapsed.as_secs_f64()
+async fn per_second(job: &Job) -> Result<f64, Failure> {
+    let access = Access::new(None, None, "linux/amd64".parse()?)?.into();
+    let mut running = job.clone().start(&access, &CancellationToken::new())?;
+    let mut total = Tally::default();
+    loop {
+        let sample = running.sample().await;
+        total.add(&sample.tallies[0]);
+        if sample.is_last {
+            return Ok(total.latencies.count() as f64 / total.seconds);
+        }
+    }
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -139,16 +151,14 @@ async fn main() -> Result<(), Failure> {
     let upstream = Upstream::start(Config::default()).await?;
     let repository = "library/demo".to_owned();
     let image = Recipe { repository, tag: "1".to_owned(), seed: 1, layers: vec![1 << 20; 16], tar: false };
-    let image = upstream.create_image(image).await;
+    upstream.create_image(image).await;
     let directory = arguments.directory.join(format!("roadstead-collection-{}", std::process::id()));
-    let result =
-        measure(&arguments, &directory, &upstream, &image.blobs.iter().map(|blob| &*blob.digest).collect::<Vec<_>>())
-            .await;
+    let result = measure(&arguments, &directory, &upstream).await;
     std::fs::remove_dir_all(&directory)?;
     result
 }
 
-async fn measure(arguments: &Arguments, directory: &Path, upstream: &Upstream, blobs: &[&str]) -> Result<(), Failure> {
+async fn measure(arguments: &Arguments, directory: &Path, upstream: &Upstream) -> Result<(), Failure> {
     println!("storing {} objects, which takes some minutes", arguments.entries);
     Server::start(directory, upstream)?.stop()?;
     fill::fill(&directory.join("node"), arguments.entries)?;
@@ -157,28 +167,22 @@ async fn measure(arguments: &Arguments, directory: &Path, upstream: &Upstream, b
     server.until_indexed(arguments.entries).await?;
     println!("{} objects are stored and indexed", arguments.entries);
 
-    let image = format!("{}/v2/virtual_registries/container/1/library/demo", server.url);
-    let accept = ["Accept: application/vnd.oci.image.manifest.v1+json".to_owned()];
-    let urls =
-        std::iter::once(format!("{image}/manifests/1")).chain(blobs.iter().map(|blob| format!("{image}/blobs/{blob}")));
-    let targets: Vec<Target> =
-        urls.map(|url| Ok(Target::get(&url.parse::<Url>()?, &accept)?)).collect::<Result<_, Failure>>()?;
-    let load = Load {
-        targets,
-        connections: 16,
-        amount: Amount::Time(Duration::from_secs(arguments.seconds)),
-        warm_up: Duration::from_secs(1),
-        rate: None,
-        servers: vec![server.process.id()],
-        settle: Duration::ZERO,
+    let time = Some(Span(Duration::from_secs(arguments.seconds)));
+    let load = Load { client: ClientKind::Layers, runners: 16, time, verify: false, ..Load::default() };
+    let job = Job {
+        prefixes: vec![format!("{}/virtual_registries/container/1/", server.url)],
+        work: vec![Work { load, images: vec!["library/demo".to_owned()] }],
+        tags: vec![(Span::default(), ":1".to_owned())],
+        drivers: 1,
+        ..Job::default()
     };
-    load.clone().run()?;
+    per_second(&job).await?;
     let mut without = Vec::new();
     let mut with = Vec::new();
     for _ in 0..arguments.rounds {
-        without.push(per_second(&load.clone().run()?));
+        without.push(per_second(&job).await?);
         let mut collection = server.collect()?;
-        with.push(per_second(&load.clone().run()?));
+        with.push(per_second(&job).await?);
         cancel(&mut collection)?;
     }
     println!("requests per second without a collection: {without:.0?}");

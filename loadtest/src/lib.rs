@@ -11,21 +11,19 @@
 //! | `image.rs` | images and artifacts by seed: config, layers, manifest |
 //! | `index.rs` | an index over several platforms; what one push stores in a repository |
 //! | `registry/` | the synthetic upstream: answers, tokens, rate limits, faults, counters |
-//! | `puller/` | a client that pulls as containerd does |
-//! | `measure/` | the load generator of the benchmark |
+//! | `puller/` | a client that pulls as docker or containerd does |
+//! | `driver/` | scenarios, and the runners of one machine that play them |
 //! | `storm/` | random fault scenarios by seed, run against a gateway and checked |
 //! | `promises/` | a model of what the documentation promises about answers: random histories by seed, and their judge |
-//! | `history/` | records client operations on a store, and checks that they are linearizable |
 //!
 //! The commands of the program are in `command/`. The deterministic simulation of a whole cluster is another crate, in
 //! `loadtest/sim`.
 
 pub mod content;
+pub mod driver;
 mod form;
-pub mod history;
 pub mod image;
 pub mod index;
-pub mod measure;
 pub mod promises;
 pub mod puller;
 pub mod registry;

@@ -49,12 +49,13 @@ impl Load {
             .find(|line| line.starts_with('{'))
             .unwrap_or_else(|| panic!("the load printed no report:\n{text}"));
         let report: Value = serde_json::from_str(line).unwrap();
+        let report = &report["loads"][0]["servers"][0];
         let failures = report["failures"].as_object().unwrap().iter();
         Report {
-            pulls: report["pulls"].as_u64().unwrap(),
+            pulls: report["completed"].as_u64().unwrap(),
             seconds: report["seconds"].as_f64().unwrap(),
-            resumed: report["resumed"].as_u64().unwrap(),
-            slowest: Duration::from_secs_f64(report["kinds"]["pull"]["total_ms"]["max"].as_f64().unwrap_or(0.0) / 1e3),
+            resumed: report["retries"].as_u64().unwrap(),
+            slowest: Duration::from_secs_f64(report["latency_ms"]["max"].as_f64().unwrap_or(0.0) / 1e3),
             failures: failures.map(|(reason, count)| (reason.clone(), count.as_u64().unwrap())).collect(),
         }
     }

@@ -12,6 +12,7 @@
 //! | `upstream.rs` | the upstream |
 //! | `load.rs` | the load driver |
 //! | `writers.rs` | clients that write configuration, and record a history of the results |
+//! | `history/` | checks that such a history is linearizable |
 //! | `engines.rs` | docker, podman, containerd |
 //!
 //! The programs are `ROADSTEAD_BIN` and `ROADSTEAD_LOADTEST_BIN`, by default the binaries built with the trials. Other
@@ -20,6 +21,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod engines;
+mod history;
 mod load;
 mod network;
 mod network_tests;

@@ -372,7 +372,7 @@ impl World {
         self.loads += 1;
         let name = format!("load{}", self.loads);
         let mut command = Command::new(loadtest());
-        command.args(["run", "--json"]).args(args).env("ROADSTEAD_TOKEN", TOKEN);
+        command.args(["run", "--json", "-"]).args(args).env("ROADSTEAD_TOKEN", TOKEN);
         Load::new(Process::start(&name, command, &self.logs()), self.logs().join(format!("{name}.log")))
     }
 
@@ -398,7 +398,7 @@ impl World {
         clients: usize,
         timeout: Duration,
     ) {
-        let load = self.load(&["--clients", &clients.to_string(), &image.at(from)]);
+        let load = self.load(&["--runners", &clients.to_string(), &image.at(from)]);
         load.report(timeout).await.assert_no_failure(&image.name);
     }
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::history::{Action, History, Recorder};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use roadstead_gateway::meta::GrpcMeta;
-use roadstead_loadtest::history::{Action, History, Recorder};
 use roadstead_proto::domain::command::{Command, PutToken};
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::outcome::Outcome;

@@ -1,60 +1,64 @@
-//! The commands of the program, one file each.
+//! The commands of the program.
 //!
 //! | file | what it decides or holds |
 //! |---|---|
+//! | `run.rs` | `run` and `scenario`: flags, and the scenario that results from them |
+//! | `servers.rs` | the addresses of a server under test, and how its processor time and memory are read |
+//! | `rounds.rs` | the order of loads and servers, warm-ups, events, and the live display |
+//! | `drivers.rs` | `join`: how several machines share a job, and send their samples |
+//! | `report/` | the results as JSON, the verdict, the tables, and the HTML page |
 //! | `upstream.rs` | `upstream`: flags of the synthetic registry, its default image, its certificates |
-//! | `herd.rs` | `herd`: pulls one URL with many clients at once |
-//! | `run.rs` | `run`: pulls images as containerd does, with many clients |
-//! | `run_report.rs` | the report of `run` |
-//! | `measure.rs` | `measure`: requests per second of a server, its processor time, and the printed report |
-//! | `s3.rs` | `s3`: an S3 server over a directory that checks signatures |
-//! | `storm.rs` | `storm`: which seeds are run, after how many failures it stops, and how violations are printed |
-//! | `promises.rs` | `promises`: runs the model of the promises against real processes |
-//! | `size.rs` | parses sizes such as `10MB` and `4MiB` |
+//! | `s3.rs`, `storm.rs`, `promises.rs` | hidden commands for the tests of Roadstead itself |
 
-mod herd;
-mod measure;
+mod drivers;
 mod promises;
+mod report;
+mod rounds;
 mod run;
-mod run_report;
 mod s3;
-mod size;
+mod servers;
 mod storm;
 mod upstream;
+
+use std::process::ExitCode;
 
 /// Exit code for invalid usage, as in `sysexits.h`.
 pub(crate) const BAD_USAGE: u8 = 64;
 
-/// The synthetic upstream of Roadstead's tests and the load driver, as a program.
+/// Puts the load of a CI fleet on a container registry, and reports whether it holds.
 #[derive(Debug, clap::Parser)]
 #[command(name = "roadstead-loadtest", version)]
 pub(crate) enum Command {
-    /// Serve seeded synthetic images as a registry.
+    /// Run a load test. Exits with 0 if all thresholds hold, and with 2 if one is missed.
+    Run(Box<run::Args>),
+    /// Take a share of a test that `run --drivers` leads on another machine.
+    Join(drivers::Args),
+    /// List the built-in scenarios, or print one as a file to edit.
+    Scenario(run::ScenarioArgs),
+    /// Serve synthetic images as a registry, without a load.
     Upstream(Box<upstream::Args>),
-    /// Pull one URL with many clients at once and print their latencies.
-    Herd(herd::Args),
-    /// Pull images as containerd does, with many clients, and print throughput and latencies.
-    Run(run::Args),
-    /// Measure how many requests per second a server answers, with latencies and the server's processor time.
-    Measure(measure::Args),
     /// Serve a directory as an S3 server that checks signatures.
+    #[command(hide = true)]
     S3(s3::Args),
     /// Run random fault scenarios against a gateway and check the results. Each scenario is generated from a seed.
+    #[command(hide = true)]
     Storm(storm::Args),
     /// Check the answers of a cluster against the documentation, under random changes that a seed gives.
+    #[command(hide = true)]
     Promises(promises::Args),
 }
 
 impl Command {
-    pub(crate) fn run(self) -> anyhow::Result<()> {
+    pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         match self {
-            Command::Upstream(args) => upstream::run(*args),
-            Command::Herd(args) => herd::run(args),
-            Command::Run(args) => run::run(args),
-            Command::Measure(args) => measure::run(args),
-            Command::S3(args) => s3::run(args),
-            Command::Storm(args) => storm::run(args),
-            Command::Promises(args) => promises::run(args),
+            Command::Run(args) => return tokio::runtime::Runtime::new()?.block_on(run::run(*args)),
+            Command::Join(args) => tokio::runtime::Runtime::new()?.block_on(drivers::join(args))?,
+            Command::Scenario(args) => run::print_scenario(args)?,
+            Command::Upstream(args) => upstream::run(*args)?,
+            Command::S3(args) => s3::run(args)?,
+            Command::Storm(args) => storm::run(args)?,
+            Command::Promises(args) => promises::run(args)?,
         }
+        Ok(ExitCode::SUCCESS)
     }
 }

@@ -1,168 +1,239 @@
-//! `roadstead-loadtest run`: pulls images as containerd does, with many clients, and prints the latencies.
-//!
-//! After SIGINT no new pull starts. Running pulls are completed and the report is printed.
+//! `roadstead-loadtest run`. After SIGINT no new pull starts: running pulls are completed, and the report is written.
 
-use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::SystemTime;
 
-use anyhow::{Context as _, bail};
-use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use roadstead_loadtest::puller::{ImageName, Journal, Options, Platform, Session};
-use tokio::task::JoinSet;
+use anyhow::{Context as _, ensure};
+use roadstead_loadtest::driver::scenario::{BUILT_IN, Load, Scenario};
+use roadstead_loadtest::driver::units::Span;
+use roadstead_loadtest::puller::{ClientKind, ImageName};
+use tokio_util::sync::CancellationToken;
 
-use super::run_report::RunReport;
-use super::size::size;
+use super::BAD_USAGE;
+use super::drivers::{AccessArgs, Drivers};
+use super::report::{LoadResult, Report, Setup};
+use super::rounds::{self, Plan};
+use super::servers::{Named, Server};
 
-/// How often the progress bar is redrawn.
-const TICK: Duration = Duration::from_millis(200);
+const THRESHOLD_MISSED: u8 = 2;
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = "\
+ROADSTEAD_TOKEN has the token or USER:PASSWORD for the first server, ROADSTEAD_TOKEN_2 for the second, and so on.
+
+Examples:
+  roadstead-loadtest run --scenario nine-o-clock --server https://cache.example/virtual_registries/container/2 --html report.html
+  roadstead-loadtest run --runners 20 --time 30s registry.example/library/alpine:3.20")]
 pub(crate) struct Args {
-    /// Number of clients that pull at the same time. Each has its own connections and no cached content.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    clients: u32,
-    /// Total number of pulls. By default, every client pulls every image once.
-    #[arg(long, value_name = "COUNT", conflicts_with = "time")]
+    /// Images that the server has, in place of the scenario's synthetic ones: NAME[:TAG]. Without --server, each begins with its host.
+    #[arg(value_name = "IMAGE", required_unless_present = "scenario")]
+    images: Vec<String>,
+    /// A built-in scenario (see the command `scenario`), or a file.
+    #[arg(long, value_name = "NAME|FILE")]
+    scenario: Option<String>,
+    /// What stands before the name of an image in a pull. Runners spread over several addresses, and try the next when one fails. Repeat the
+    /// flag to compare servers; thresholds apply to the first.
+    #[arg(long = "server", value_name = "[NAME=]ADDRESS,…")]
+    servers: Vec<Named>,
+    /// Where to read the processor time and memory of a server: URLs of Prometheus metrics, or IDs of local processes.
+    #[arg(long = "monitor", value_name = "[NAME=]URL|PID,…")]
+    monitors: Vec<Named>,
+    /// Where the synthetic images are served. The server under test needs this as its upstream.
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5000")]
+    upstream_listen: SocketAddr,
+    /// A shell command to run at the scenario's event of this name. Can be repeated.
+    #[arg(long = "on", value_name = "EVENT=COMMAND")]
+    commands: Vec<String>,
+    /// How often each server is measured. The servers take turns.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rounds: u32,
+    /// The number of machines that share the load, including this one. The others run `join`.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    drivers: u32,
+    /// Where the other drivers join.
+    #[arg(long, value_name = "IP:PORT", default_value = "0.0.0.0:5050")]
+    drivers_listen: SocketAddr,
+    /// Write the report as one HTML page.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Write the report as JSON. With `-`, it is printed in place of the tables.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
+    load: LoadArgs,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "For each load of the scenario")]
+struct LoadArgs {
+    /// The number of runners, on all drivers together.
+    #[arg(long)]
+    runners: Option<u64>,
+    /// How long new pulls begin, such as `30s`. Without it and --pulls, each runner pulls each image once.
+    #[arg(long, value_name = "DURATION", value_parser = span)]
+    time: Option<Span>,
+    /// The number of pulls.
+    #[arg(long)]
     pulls: Option<u64>,
-    /// How long to start new pulls, for example `30s`. Running pulls are completed.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    time: Option<Duration>,
-    /// Number of blobs of an image that a client downloads in parallel.
-    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
-    parallel: u16,
-    /// The platform to select if the image is an index.
-    #[arg(long, value_name = "OS/ARCH", default_value = "linux/amd64")]
-    platform: Platform,
-    /// Do not verify digests. This saves processor time, so that the clients can produce more load.
+    /// Pulls per second, however fast the server answers (open loop).
+    #[arg(long)]
+    rate: Option<f64>,
+    /// What the runners request.
+    #[arg(long)]
+    client: Option<ClientKind>,
+    /// Threshold: the time in which 99 % of the pulls are complete.
+    #[arg(long, value_name = "DURATION", value_parser = span)]
+    max_p99: Option<Span>,
+    /// Do not verify digests, which takes most of the driver's processor time.
     #[arg(long)]
     no_verify: bool,
-    /// Access token, sent as the password of Basic credentials. Prefer the environment variable, because other users can
-    /// see command-line arguments.
-    #[arg(long, env = "ROADSTEAD_TOKEN", hide_env_values = true)]
-    token: Option<String>,
-    /// Number of clients that read slowly.
-    #[arg(long, value_name = "COUNT", default_value_t = 0)]
-    slow: u32,
-    /// Maximum number of bytes per second that a slow client reads of each blob.
-    #[arg(long, value_name = "BYTES", default_value = "200kB", value_parser = size)]
-    slow_rate: u64,
-    /// Print the report as one line of JSON.
-    #[arg(long)]
-    json: bool,
-    /// The images to pull in turn: [http://|https://]HOST[:PORT]/NAME[:TAG|@DIGEST].
-    #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<ImageName>,
 }
 
-/// The remaining pulls, shared by all clients.
-#[derive(Debug)]
-struct PullQueue {
-    images: Vec<ImageName>,
-    remaining: AtomicU64,
-    until: Option<Instant>,
-    is_interrupted: AtomicBool,
+#[derive(Debug, clap::Args)]
+pub(crate) struct ScenarioArgs {
+    /// The scenario to print.
+    #[arg(value_parser = BUILT_IN.iter().map(|(name, _)| *name).collect::<Vec<_>>())]
+    name: Option<String>,
 }
 
-impl PullQueue {
-    /// Takes one pull from the queue. Returns false if no more pulls may start.
-    fn take(&self) -> bool {
-        !self.is_interrupted.load(Ordering::Relaxed)
-            && self.until.is_none_or(|until| Instant::now() < until)
-            && self
-                .remaining
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| remaining.checked_sub(1))
-                .is_ok()
-    }
+fn span(text: &str) -> Result<Span, String> {
+    text.to_owned().try_into()
 }
 
-pub(crate) fn run(args: Args) -> anyhow::Result<()> {
-    // This fails only if a provider is installed already, which happens nowhere else.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(pull(args))
-}
-
-async fn pull(args: Args) -> anyhow::Result<()> {
-    let all_once = u64::from(args.clients) * args.images.len() as u64;
-    let pulls = match args.time {
-        Some(_) => None,
-        None => Some(args.pulls.unwrap_or(all_once)),
-    };
-    let journal = Arc::new(Journal::default());
-    let mut sessions = Vec::new();
-    for number in 0..args.clients {
-        let options = Options {
-            platform: args.platform.clone(),
-            parallel: args.parallel.into(),
-            verify: !args.no_verify,
-            token: args.token.clone(),
-            rate: (number < args.slow).then_some(args.slow_rate),
-        };
-        sessions.push(Session::new(options, Arc::clone(&journal)).context("cannot create a client")?);
-    }
-    let progress = progress(pulls);
-    let began = Instant::now();
-    let queue = Arc::new(PullQueue {
-        images: args.images,
-        remaining: AtomicU64::new(pulls.unwrap_or(u64::MAX)),
-        until: args.time.map(|time| began + time),
-        is_interrupted: AtomicBool::new(false),
-    });
-    let mut clients = JoinSet::new();
-    for (number, session) in sessions.into_iter().enumerate() {
-        clients.spawn(client(number, session, Arc::clone(&queue), progress.clone()));
-    }
-    let mut redraw = tokio::time::interval(TICK);
-    let mut interrupted = pin!(tokio::signal::ctrl_c());
-    loop {
-        tokio::select! {
-            ended = clients.join_next() => match ended {
-                Some(ended) => ended.context("a client panicked")?,
-                None => break,
-            },
-            _ = &mut interrupted, if !queue.is_interrupted.load(Ordering::Relaxed) => {
-                queue.is_interrupted.store(true, Ordering::Relaxed);
-            }
-            _ = redraw.tick() => {
-                let rate = journal.bytes() as f64 / began.elapsed().as_secs_f64();
-                progress.set_message(format!("{}, {}/s", HumanBytes(journal.bytes()), HumanBytes(rate as u64)));
-            }
+pub(crate) fn print_scenario(ScenarioArgs { name: wanted }: ScenarioArgs) -> anyhow::Result<()> {
+    for (name, text) in BUILT_IN {
+        match &wanted {
+            None => writeln!(std::io::stdout(), "{name:17}{}", toml::from_str::<Scenario>(text)?.title)?,
+            Some(wanted) if wanted == name => write!(std::io::stdout(), "{text}")?,
+            Some(_) => {}
         }
     }
-    progress.finish_and_clear();
-    let report = RunReport::new(began.elapsed(), journal.bytes(), &journal.snapshot());
-    if args.json {
-        println!("{}", serde_json::to_string(&report)?);
-    } else {
-        print!("{report}");
-    }
-    match report.failed() {
-        0 => Ok(()),
-        failed => bail!("{failed} pulls failed"),
-    }
+    Ok(())
 }
 
-async fn client(number: usize, session: Session, queue: Arc<PullQueue>, progress: ProgressBar) {
-    // Every client starts with another image.
-    for image in queue.images.iter().cycle().skip(number % queue.images.len()) {
-        if !queue.take() {
-            break;
+impl LoadArgs {
+    fn apply(&self, load: &mut Load) {
+        load.runners = self.runners.unwrap_or(load.runners);
+        load.client = self.client.unwrap_or(load.client);
+        load.rate = self.rate.or(load.rate);
+        load.max_p99 = self.max_p99.or(load.max_p99);
+        load.verify &= !self.no_verify;
+        if self.time.is_some() || self.pulls.is_some() {
+            // A shorter or longer load keeps its shape.
+            if let Some((new, old)) = self.time.zip(load.time).filter(|(_, old)| !old.0.is_zero()) {
+                let moments = load.events.iter_mut().map(|event| &mut event.at).chain([&mut load.ramp]);
+                moments.for_each(|moment| moment.0 = new.0.mul_f64(moment.0.div_duration_f64(old.0).min(1.0)));
+            }
+            (load.time, load.pulls) = (self.time, self.pulls);
         }
-        // The journal records failures, and the report prints them.
-        let _ = session.pull(image).await;
-        progress.inc(1);
     }
 }
 
-/// The bar is drawn on standard error, and only if that is a terminal.
-fn progress(pulls: Option<u64>) -> ProgressBar {
-    let progress = ProgressBar::with_draw_target(pulls, ProgressDrawTarget::stderr());
-    let template = match pulls {
-        Some(_) => "{elapsed_precise} {bar:40} {pos}/{len} pulls  {msg}",
-        None => "{elapsed_precise} {spinner} {pos} pulls  {msg}",
+impl Args {
+    fn scenario_text(&self) -> anyhow::Result<String> {
+        let Some(wanted) = &self.scenario else { return Ok("[[load]]\nwarm = false\n".to_owned()) };
+        if let Some((_, text)) = BUILT_IN.iter().find(|(name, _)| name == wanted) {
+            return Ok((*text).to_owned());
+        }
+        fs::read_to_string(wanted).with_context(|| {
+            format!("`{wanted}` is neither a built-in scenario (see `roadstead-loadtest scenario`) nor a readable file")
+        })
+    }
+
+    fn plan(&self) -> anyhow::Result<(Plan, String)> {
+        let text = self.scenario_text()?;
+        let mut scenario: Scenario = toml::from_str(&text).context("cannot parse the scenario")?;
+        scenario.loads.iter_mut().for_each(|load| self.load.apply(load));
+        scenario.check()?;
+        if self.images.is_empty() {
+            ensure!(
+                !scenario.images.is_empty(),
+                "the scenario has no [[image]]: add one, or name images of the server"
+            );
+            ensure!(
+                !self.servers.is_empty(),
+                "--server is missing: the address of the registry, as it stands before an image in a pull"
+            );
+        } else {
+            let needs_upstream = scenario.events().any(|event| event.rebuild.is_some() || event.upstream.is_some());
+            ensure!(
+                !needs_upstream,
+                "the events of this scenario change the synthetic upstream, so it cannot pull other images"
+            );
+        }
+        let servers = Server::all(&self.servers, &self.monitors)?;
+        for image in &self.images {
+            format!("{}{image}", servers[0].prefixes[0]).parse::<ImageName>()?;
+        }
+        let mut commands = Vec::new();
+        for text in &self.commands {
+            let known = text.split_once('=').filter(|(name, _)| scenario.events().any(|event| event.name == *name));
+            let (name, command) = known
+                .with_context(|| format!("--on {text}: expected the name of an event of the scenario before `=`"))?;
+            commands.push((name.to_owned(), command.to_owned()));
+        }
+        let (images, rounds, upstream_listen) = (self.images.clone(), self.rounds, self.upstream_listen);
+        Ok((Plan { scenario, servers, images, commands, rounds, upstream_listen }, text))
+    }
+}
+
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (plan, scenario) = match args.plan() {
+        Ok(planned) => planned,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            return Ok(BAD_USAGE.into());
+        }
     };
-    progress.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
-    progress
+    let prints_json = args.json.as_ref().is_some_and(|path| path.as_os_str() == "-");
+    // A wrong path must not cost the results of a long run.
+    let json = args.json.as_ref().filter(|_| !prints_json);
+    for path in args.html.iter().chain(json) {
+        File::options()
+            .create(true)
+            .append(true)
+            .open(path)
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    let mut drivers = Drivers::gather(args.access, args.drivers, args.drivers_listen).await?;
+
+    let stop = CancellationToken::new();
+    tokio::spawn(stop_at_interrupt(stop.clone()));
+    let started_at = SystemTime::now();
+    let mut loads: Vec<_> = plan.scenario.loads.iter().map(|load| LoadResult::new(load, &plan.servers)).collect();
+    let incomplete = match rounds::play(&plan, &mut drivers, &stop, &mut loads).await {
+        Err(error) if !loads[0].has_begun() => return Err(error),
+        Err(error) => Some(format!("The test is incomplete: {error:#}")),
+        Ok(()) => stop.is_cancelled().then(|| "The test was interrupted.".to_owned()),
+    };
+    let missed = if incomplete.is_some() { ExitCode::FAILURE } else { THRESHOLD_MISSED.into() };
+    let setup = Setup::new(started_at, plan.rounds, drivers.machines.clone(), scenario);
+    let report = Report::new(&plan.scenario.title, setup, loads, incomplete, plan.events_without_effect());
+
+    if let Some(path) = &args.html {
+        fs::write(path, report.html()?)?;
+    }
+    if let Some(path) = json {
+        fs::write(path, serde_json::to_vec_pretty(&report)?)?;
+    }
+    writeln!(
+        std::io::stdout(),
+        "{}",
+        if prints_json { serde_json::to_string(&report)? } else { report.text().to_string() }
+    )?;
+    Ok(if report.passed { ExitCode::SUCCESS } else { missed })
+}
+
+async fn stop_at_interrupt(stop: CancellationToken) -> std::io::Result<()> {
+    tokio::signal::ctrl_c().await?;
+    eprintln!("\nCompleting the running pulls. Press Ctrl-C again to end without a report.");
+    stop.cancel();
+    tokio::signal::ctrl_c().await?;
+    std::process::exit(130)
 }

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use roadstead_loadtest::driver::units::size;
 use roadstead_loadtest::registry::{
-    Auth, Authority, Bandwidth, Change, Config, Credentials, Fault, Profile, Protocol, RateLimit, Recipe, Scenario,
-    Tls, TokenAuth, Upstream,
+    Auth, Authority, Bandwidth, Change, Config, Credentials, Fault, Profile, Protocol, RateLimit, Recipe, Tls,
+    TokenAuth, Upstream,
 };
 use tokio::signal::unix::{SignalKind, signal};
-
-use super::size::size;
 
 /// The image that is served by default.
 const DEFAULT_IMAGE: &str = "library/demo:latest=1:1MiB,4MiB,16MiB";
@@ -36,10 +35,6 @@ pub(crate) struct Args {
     /// The registry to imitate. Other options override its settings.
     #[arg(long, value_name = "NAME", default_value = Profile::Plain.name(), value_parser = profile())]
     profile: Profile,
-    /// A file with timed changes to the running upstream. It is parsed as JSON if its name ends in `.json`, otherwise as
-    /// TOML.
-    #[arg(long, value_name = "FILE", value_parser = scenario)]
-    scenario: Option<Scenario>,
     /// An image to serve, as NAME:TAG=SEED:SIZE,SIZE,… with one size per layer. For example `library/demo:1=7:1MiB,20MB`.
     /// Can be repeated.
     #[arg(long = "image", value_name = "IMAGE", default_value = DEFAULT_IMAGE)]
@@ -181,16 +176,9 @@ async fn serve(args: Args) -> anyhow::Result<()> {
         }
     }
     println!("ready");
-    let scenario = async {
-        if let Some(scenario) = &args.scenario {
-            upstream.play(scenario).await;
-        }
-        std::future::pending::<()>().await;
-    };
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
-        () = scenario => {}
     }
     upstream.shutdown().await;
     Ok(())
@@ -271,10 +259,6 @@ fn validate(change: Change) -> Result<(), String> {
 
 fn profile() -> impl clap::builder::TypedValueParser<Value = Profile> {
     PossibleValuesParser::new(Profile::ALL.map(Profile::name)).try_map(|name| name.parse::<Profile>())
-}
-
-fn scenario(path: &str) -> Result<Scenario, String> {
-    Scenario::read(Path::new(path)).map_err(|error| format!("{:#}", anyhow::Error::from(error)))
 }
 
 #[cfg(test)]

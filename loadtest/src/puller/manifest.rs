@@ -52,6 +52,8 @@ pub enum ManifestError {
     /// Not JSON, or not of the expected shape.
     #[error("cannot parse the manifest: {0}")]
     Malformed(#[from] serde_json::Error),
+    #[error("the answer is neither an image manifest nor an index")]
+    NoImage,
     /// An index without the requested platform.
     #[error("the index has no image for the platform {0}")]
     NoSuchPlatform(Platform),
@@ -65,7 +67,7 @@ pub(super) enum Next {
     /// Another manifest.
     Manifest(Descriptor),
     /// The configuration and layers.
-    Blobs { config: Option<Descriptor>, layers: Vec<Descriptor> },
+    Blobs { config: Descriptor, layers: Vec<Descriptor> },
 }
 
 #[derive(Deserialize)]
@@ -80,7 +82,7 @@ struct Document {
 pub(super) fn next(bytes: &[u8], platform: &Platform) -> Result<Next, ManifestError> {
     let document: Document = serde_json::from_slice(bytes)?;
     let Some(manifests) = document.manifests else {
-        return Ok(Next::Blobs { config: document.config, layers: document.layers });
+        return Ok(Next::Blobs { config: document.config.ok_or(ManifestError::NoImage)?, layers: document.layers });
     };
     let matches_platform =
         |field: &PlatformField| field.os == platform.os && field.architecture == platform.architecture;
@@ -107,7 +109,8 @@ mod tests {
         let Next::Blobs { config, layers } = next(image.manifest().bytes(), &linux()).unwrap() else {
             panic!("the manifest of an image was parsed as an index");
         };
-        assert_eq!(config.unwrap().digest, image.id());
+        assert!(matches!(next(b"{}", &linux()), Err(ManifestError::NoImage)));
+        assert_eq!(config.digest, image.id());
         assert_eq!(layers.iter().map(|layer| layer.size).collect::<Vec<_>>(), [10, 20]);
     }
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use url::Url;
 
 /// `[SCHEME://]HOST[:PORT]/NAME[:TAG][@DIGEST]`, as on a client's command line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ImageName {
     base: Url,
     reference: String,
@@ -21,6 +21,17 @@ impl ImageName {
     /// The tag or digest.
     pub fn reference(&self) -> &str {
         &self.reference
+    }
+
+    pub(super) fn repository(&self) -> &str {
+        self.base.path().trim_start_matches("/v2/")
+    }
+
+    /// The URL that tells whether a server is a registry.
+    pub(super) fn root(&self) -> Url {
+        let mut url = self.base.clone();
+        url.set_path("/v2/");
+        url
     }
 
     /// The URL of a manifest in this repository.
@@ -54,7 +65,7 @@ impl FromStr for ImageName {
         let (path, digest) = path.split_once('@').map_or((path, None), |(path, digest)| (path, Some(digest)));
         let (name, tag) = path.split_once(':').map_or((path, None), |(name, tag)| (name, Some(tag)));
         let reference = digest.or(tag).unwrap_or("latest");
-        if host.is_empty() || name.is_empty() || reference.is_empty() {
+        if host.is_empty() || host.contains('@') || name.is_empty() || reference.is_empty() {
             return Err(malformed());
         }
         // As container engines do: plain HTTP only to this machine, unless the scheme is given.

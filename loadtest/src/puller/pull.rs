@@ -1,102 +1,91 @@
 //! The steps of a pull.
 
 use std::collections::HashSet;
-use std::time::Instant;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use reqwest::Method;
 
-use super::PullError;
-use super::journal::Kind;
 use super::manifest::{Descriptor, ManifestError, Next, next};
 use super::name::ImageName;
+use super::session::{ClientKind, Session, accept};
 use super::transfer::Transfer;
-use crate::puller::session::{Session, accept, reason};
+use super::{Kind, PullError};
 
-/// How many nested indexes are followed.
 const MAX_NESTED_INDEXES: u32 = 4;
 
+/// The default of docker, and of containerd under Kubernetes.
+const PARALLEL_BLOBS: usize = 3;
+
 impl Session {
-    /// Pulls an image completely. The journal also records the result.
+    /// Requests what this kind of client requests of an image. `names` has its name at each address of the server.
     ///
     /// # Errors
     ///
     /// When any part of it is missing, incomplete or wrong.
-    pub async fn pull(&self, name: &ImageName) -> Result<(), PullError> {
-        let began = Instant::now();
-        match self.fetch(name).await {
-            Ok(bytes) => {
-                self.journal.ended(Kind::Pull, None, began.elapsed(), bytes);
+    pub async fn pull(&mut self, names: &[ImageName]) -> Result<(), PullError> {
+        match self.options.client {
+            ClientKind::Docker | ClientKind::Containerd => self.pull_image(names).await,
+            ClientKind::Manifests => {
+                let manifest = self.manifest(names, names[0].reference(), None).await?;
+                if self.options.verify {
+                    next(&manifest, &self.options.access.platform)?;
+                }
                 Ok(())
             }
-            Err(error) => {
-                self.journal.failed(error.to_string());
-                Err(error)
-            }
+            ClientKind::Layers => self.next_layer(names).await,
         }
     }
 
-    async fn fetch(&self, name: &ImageName) -> Result<u64, PullError> {
-        let mut digest = self.resolve(name).await?;
-        let mut size = None;
-        let mut bytes = 0;
+    async fn pull_image(&self, names: &[ImageName]) -> Result<(), PullError> {
+        if self.options.client == ClientKind::Docker {
+            self.send(Kind::Resolve, names, |client, name| client.get(name.root())).await?;
+        }
+        let (config, layers) = self.resolve(names).await?;
+        let mut seen = HashSet::new();
+        let mut transfers = Vec::new();
+        for blob in [&config].into_iter().chain(&layers).filter(|blob| seen.insert(&blob.digest)) {
+            transfers.push(self.blob(names, blob));
+        }
+        stream::iter(transfers).buffer_unordered(PARALLEL_BLOBS).try_collect().await
+    }
+
+    /// The first request for an image also reads its manifest.
+    async fn next_layer(&mut self, names: &[ImageName]) -> Result<(), PullError> {
+        if !self.layers.contains_key(&names[0]) {
+            let (_, layers) = self.resolve(names).await?;
+            self.layers.insert(names[0].clone(), layers);
+        }
+        let layers = self.layers.get_mut(&names[0]).filter(|layers| !layers.is_empty()).ok_or(PullError::NoLayers)?;
+        layers.rotate_left(1);
+        let layer = layers[0].clone();
+        self.blob(names, &layer).await
+    }
+
+    /// From the tag to the configuration and the layers.
+    async fn resolve(&self, names: &[ImageName]) -> Result<(Descriptor, Vec<Descriptor>), PullError> {
+        let head = self.send(Kind::Resolve, names, |client, name| {
+            client.head(name.manifest(name.reference())).header("accept", accept())
+        });
+        let head = head.await?;
+        // The header is optional. Without it, clients get the manifest by its tag.
+        let digest = head.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
+        let mut manifest = self.manifest(names, digest.unwrap_or(names[0].reference()), None).await?;
         for _ in 0..=MAX_NESTED_INDEXES {
-            let url = name.manifest(&digest);
-            let manifest =
-                Transfer { session: self, kind: Kind::Manifest, url, digest: &digest, size }.into_memory().await?;
-            bytes += manifest.len() as u64;
-            match next(&manifest, &self.options.platform)? {
-                Next::Manifest(descriptor) => {
-                    digest = descriptor.digest;
-                    size = Some(descriptor.size);
-                }
-                Next::Blobs { config, layers } => return Ok(bytes + self.blobs(name, config, layers).await?),
+            match next(&manifest, &self.options.access.platform)? {
+                Next::Manifest(entry) => manifest = self.manifest(names, &entry.digest, Some(entry.size)).await?,
+                Next::Blobs { config, layers } => return Ok((config, layers)),
             }
         }
         Err(ManifestError::TooDeep(MAX_NESTED_INDEXES).into())
     }
 
-    /// Resolves a tag to a digest.
-    async fn resolve(&self, name: &ImageName) -> Result<String, PullError> {
-        let kind = Kind::Resolve;
-        let began = Instant::now();
-        let request = self.request(Method::HEAD, name.manifest(name.reference())).header("accept", accept());
-        let response = request.send().await.map_err(|error| PullError::Broken {
-            kind,
-            offset: 0,
-            attempts: 1,
-            cause: reason(&error),
-        })?;
-        if !response.status().is_success() {
-            return Err(PullError::Refused { kind, status: response.status() });
-        }
-        let digest = response.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
-        let digest = digest.ok_or(PullError::NoDigest)?.to_owned();
-        self.journal.ended(kind, None, began.elapsed(), 0);
-        Ok(digest)
+    async fn manifest(&self, names: &[ImageName], reference: &str, size: Option<u64>) -> Result<Vec<u8>, PullError> {
+        Transfer { session: self, kind: Kind::Manifest, names, reference, size }.run().await
     }
 
-    /// Fetches configuration and layers, each once, with limited parallelism.
-    async fn blobs(
-        &self,
-        name: &ImageName,
-        config: Option<Descriptor>,
-        layers: Vec<Descriptor>,
-    ) -> Result<u64, PullError> {
-        let config = config.into_iter().map(|config| (Kind::Config, config));
-        let mut seen = HashSet::new();
-        let blobs: Vec<(Kind, Descriptor)> = config
-            .chain(layers.into_iter().map(|layer| (Kind::Layer, layer)))
-            .filter(|(_, descriptor)| seen.insert(descriptor.digest.clone()))
-            .collect();
-        let mut transfers = Vec::with_capacity(blobs.len());
-        for (kind, Descriptor { digest, size, .. }) in &blobs {
-            let url = name.blob(digest);
-            transfers.push(Transfer { session: self, kind: *kind, url, digest, size: Some(*size) }.discard());
-        }
-        stream::iter(transfers)
-            .buffer_unordered(self.options.parallel.max(1))
-            .try_fold(0, async |sum, size| Ok(sum + size))
+    async fn blob(&self, names: &[ImageName], blob: &Descriptor) -> Result<(), PullError> {
+        Transfer { session: self, kind: Kind::Blob, names, reference: &blob.digest, size: Some(blob.size) }
+            .run()
             .await
+            .map(drop)
     }
 }

@@ -1,60 +1,243 @@
-//! One client and its connections.
+//! One client: its connections, its credentials, and the address that it uses.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use reqwest::{Client, Method, RequestBuilder};
+use anyhow::{Context as _, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use reqwest::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
+use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::PullError;
-use super::journal::Journal;
-use super::manifest::Platform;
+use super::manifest::{Descriptor, Platform};
+use super::name::ImageName;
+use super::tally::SharedTally;
+use super::{Kind, PullError};
 use crate::form::Form;
 
-/// A server that sends nothing for this long has failed.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
 
-/// The settings of a client.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The platform to select from an index.
-    pub platform: Platform,
-    /// How many blobs of one image are fetched in parallel.
-    pub parallel: usize,
-    /// Whether digests are checked.
-    pub verify: bool,
-    /// A token, sent as the password of Basic credentials.
-    pub token: Option<String>,
-    /// The most bytes per second that are read of each body.
-    pub rate: Option<u64>,
+/// What a runner requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientKind {
+    /// Whole images. Asks `/v2/` first, and opens a connection for each request.
+    Docker,
+    /// Whole images, over connections that last for one pull.
+    Containerd,
+    /// Only the manifest by tag, over one connection.
+    Manifests,
+    /// One layer at a time, over one connection.
+    Layers,
 }
 
-/// A client with its own connections. It keeps no content between pulls.
+impl ClientKind {
+    pub fn pulls_images(self) -> bool {
+        matches!(self, Self::Docker | Self::Containerd)
+    }
+}
+
+/// What all clients of a machine share. It is never sent to another driver.
+#[derive(Debug)]
+pub struct Access {
+    tls: rustls::ClientConfig,
+    /// Basic credentials.
+    login: Option<HeaderValue>,
+    pub(super) platform: Platform,
+}
+
+impl Access {
+    /// Trusts the authorities of the system, and those in the file `ca`.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be read, or has no certificate.
+    pub fn new(ca: Option<&Path>, login: Option<(&str, &str)>, platform: Platform) -> anyhow::Result<Self> {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if let Some(ca) = ca {
+            let read = CertificateDer::pem_file_iter(ca).with_context(|| format!("cannot read {}", ca.display()))?;
+            ensure!(
+                roots.add_parsable_certificates(read.flatten()).0 > 0,
+                "{} has no certificate in PEM form",
+                ca.display()
+            );
+        }
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let mut tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+        // Runners are separate machines, which cannot resume the sessions of each other.
+        tls.resumption = rustls::client::Resumption::disabled();
+        let encoded = login.map(|(user, password)| BASE64_STANDARD.encode(format!("{user}:{password}")));
+        Ok(Self { tls, login: encoded.and_then(|encoded| secret_header(format!("Basic {encoded}"))), platform })
+    }
+
+    /// Speaks HTTP/1.1, as docker and containerd do, and uses no proxy.
+    pub fn client(&self, keeps_connections: bool) -> Client {
+        let builder =
+            Client::builder().no_proxy().http1_only().connect_timeout(CONNECT_TIMEOUT).user_agent("roadstead-loadtest");
+        let builder = builder.pool_max_idle_per_host(if keeps_connections { usize::MAX } else { 0 });
+        builder.tls_backend_preconfigured(self.tls.clone()).build().expect("reqwest uses this version of rustls")
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub access: Arc<Access>,
+    pub tally: SharedTally,
+    pub client: ClientKind,
+    pub verify: bool,
+    /// The most bytes per second that the client reads.
+    pub bandwidth: Option<u64>,
+    /// Added to each request.
+    pub latency: Duration,
+}
+
+/// A client that keeps no content.
 #[derive(Debug)]
 pub struct Session {
     client: Client,
     pub(super) options: Options,
-    pub(super) journal: Arc<Journal>,
+    /// The address that is tried first. It advances when one fails.
+    address: AtomicUsize,
+    /// By repository.
+    authorizations: Mutex<HashMap<String, Option<HeaderValue>>>,
+    /// When the bandwidth has carried all bytes so far.
+    link_free_at: Mutex<Instant>,
+    /// For [`ClientKind::Layers`], the layers of each image, in the order in which they are requested next.
+    pub(super) layers: HashMap<ImageName, Vec<Descriptor>>,
+}
+
+#[derive(Deserialize)]
+struct TokenAnswer {
+    token: Option<String>,
+    access_token: Option<String>,
 }
 
 impl Session {
-    /// Creates a client that records its measurements in `journal`.
-    ///
-    /// # Errors
-    ///
-    /// When the system's TLS settings cannot be read.
-    pub fn new(options: Options, journal: Arc<Journal>) -> Result<Self, PullError> {
-        let client = Client::builder().no_proxy().tcp_nodelay(true).read_timeout(READ_TIMEOUT).build();
-        Ok(Self { client: client.map_err(PullError::Setup)?, options, journal })
-    }
-
-    pub(super) fn request(&self, method: Method, url: Url) -> RequestBuilder {
-        let request = self.client.request(method, url);
-        match &self.options.token {
-            Some(token) => request.basic_auth("loadtest", Some(token)),
-            None => request,
+    pub fn new(options: Options, address: usize) -> Self {
+        Self {
+            client: options.access.client(options.client != ClientKind::Docker),
+            address: AtomicUsize::new(address),
+            authorizations: Mutex::default(),
+            link_free_at: Mutex::new(Instant::now()),
+            layers: Default::default(),
+            options,
         }
     }
+
+    /// Sends a request to the first of the names of an image whose address answers, and signs in if it asks for that.
+    pub(super) async fn send(
+        &self,
+        kind: Kind,
+        names: &[ImageName],
+        request: impl Fn(&Client, &ImageName) -> RequestBuilder,
+    ) -> Result<Response, PullError> {
+        let first = self.address.load(Ordering::Relaxed);
+        let mut address = first;
+        loop {
+            match self.send_to(kind, &names[address % names.len()], &request).await {
+                Err(PullError::NoAnswer { .. }) if address + 1 < first + names.len() => address += 1,
+                answer => return answer,
+            }
+            self.address.store(address, Ordering::Relaxed);
+            self.options.tally.lock().retries += 1;
+        }
+    }
+
+    async fn send_to(
+        &self,
+        kind: Kind,
+        name: &ImageName,
+        request: impl Fn(&Client, &ImageName) -> RequestBuilder,
+    ) -> Result<Response, PullError> {
+        let authorizations = || self.authorizations.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = authorizations().get(name.repository()).cloned().flatten();
+        let mut response = self.exchange(kind, request(&self.client, name), known).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            let authorization = self.sign_in(name, response).await?;
+            authorizations().insert(name.repository().to_owned(), authorization.clone());
+            response = self.exchange(kind, request(&self.client, name), authorization).await?;
+        }
+        if !response.status().is_success() {
+            return Err(PullError::Refused { kind, status: response.status() });
+        }
+        if let Some(status) = response.headers().get("cache-status").and_then(|value| value.to_str().ok()) {
+            let mut tally = self.options.tally.lock();
+            tally.cache_answers += 1;
+            tally.hits += u64::from(status.split([';', ',']).any(|parameter| parameter.trim() == "hit"));
+        }
+        Ok(response)
+    }
+
+    /// Answers a challenge: with a token for the repository if it names a realm, and otherwise with the password.
+    async fn sign_in(&self, name: &ImageName, refusal: Response) -> Result<Option<HeaderValue>, PullError> {
+        let challenge =
+            refusal.headers().get(WWW_AUTHENTICATE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let parameter = |key: &str| Some(challenge.split_once(&format!("{key}=\""))?.1.split_once('"')?.0);
+        let login = self.options.access.login.clone();
+        let Some(mut realm) =
+            parameter("realm").and_then(|realm| Url::parse(realm).ok()).filter(|_| !challenge.starts_with("Basic"))
+        else {
+            return Ok(login);
+        };
+        let service = parameter("service").map(|service| ("service", service));
+        realm
+            .query_pairs_mut()
+            .extend_pairs(service)
+            .append_pair("scope", &format!("repository:{}:pull", name.repository()));
+        let kind = Kind::Token;
+        // A password never leaves TLS.
+        let login = login.filter(|_| realm.scheme() == "https" || refusal.url().scheme() == "http");
+        // A body that is read to its end leaves the connection open.
+        let _ = refusal.bytes().await;
+        let response = self.exchange(kind, self.client.get(realm), login).await?;
+        let status = response.status();
+        let body = response.bytes().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })?;
+        let token =
+            serde_json::from_slice(&body).ok().and_then(|answer: TokenAnswer| answer.token.or(answer.access_token));
+        token.map(|token| secret_header(format!("Bearer {token}"))).ok_or(PullError::Refused { kind, status })
+    }
+
+    async fn exchange(
+        &self,
+        kind: Kind,
+        request: RequestBuilder,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Response, PullError> {
+        if !self.options.latency.is_zero() {
+            tokio::time::sleep(self.options.latency).await;
+        }
+        let request = authorization.into_iter().fold(request, |request, value| request.header(AUTHORIZATION, value));
+        request.send().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })
+    }
+
+    /// Counts received bytes, and waits until the bandwidth allows more.
+    pub(super) async fn received(&self, bytes: usize) {
+        self.options.tally.lock().bytes += bytes as u64;
+        let Some(bandwidth) = self.options.bandwidth else { return };
+        let until = {
+            let mut free_at = self.link_free_at.lock().unwrap_or_else(PoisonError::into_inner);
+            // A link cannot make up for the time in which the server sent nothing.
+            let idle = free_at.elapsed().saturating_sub(TIMER_TOLERANCE);
+            *free_at += idle + Duration::from_secs_f64(bytes as f64 / bandwidth.max(1) as f64);
+            *free_at
+        };
+        tokio::time::sleep_until(until.into()).await;
+    }
+}
+
+fn secret_header(text: String) -> Option<HeaderValue> {
+    let mut value = HeaderValue::try_from(text).ok()?;
+    value.set_sensitive(true);
+    Some(value)
 }
 
 /// The `Accept` header of containerd, with all types of manifests.

@@ -1,15 +1,14 @@
 //! Fetches one object: resumes it after interruptions and verifies it.
 
-use std::time::{Duration, Instant};
+use std::fmt::Write as _;
+use std::time::Duration;
 
-use reqwest::{Method, Response, StatusCode};
-use url::Url;
+use reqwest::{Client, Response, StatusCode};
+use ring::digest::{Context, SHA256, SHA512};
 
-use super::PullError;
-use super::check::DigestCheck;
-use super::journal::Kind;
+use super::name::ImageName;
 use super::session::{Session, accept, reason};
-use crate::measure::Pace;
+use super::{Kind, PullError};
 
 /// How many consecutive attempts without a new byte are made.
 const MAX_ATTEMPTS: u32 = 5;
@@ -17,113 +16,108 @@ const MAX_ATTEMPTS: u32 = 5;
 /// Delay before the second consecutive attempt; later ones wait longer.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The limit of the distribution specification.
+const MANIFEST_BYTES_MAX: u64 = 4 << 20;
+
 pub(super) struct Transfer<'a> {
     pub(super) session: &'a Session,
     pub(super) kind: Kind,
-    pub(super) url: Url,
-    pub(super) digest: &'a str,
+    pub(super) names: &'a [ImageName],
+    /// A digest, or the tag of a manifest.
+    pub(super) reference: &'a str,
     /// The size in its manifest.
     pub(super) size: Option<u64>,
 }
 
-/// The state of a partly received object.
 struct PartialObject {
     offset: u64,
-    check: DigestCheck,
-    content: Option<Vec<u8>>,
-    first_byte: Option<Duration>,
+    hash: Option<Context>,
+    /// Empty for a blob.
+    content: Vec<u8>,
 }
 
 impl Transfer<'_> {
-    /// Returns the content. Only for small objects.
-    pub(super) async fn into_memory(self) -> Result<Vec<u8>, PullError> {
-        Ok(self.run(Some(Vec::new())).await?.content.unwrap_or_default())
-    }
-
-    /// Discards the content and returns its size.
-    pub(super) async fn discard(self) -> Result<u64, PullError> {
-        Ok(self.run(None).await?.offset)
-    }
-
-    async fn run(&self, content: Option<Vec<u8>>) -> Result<PartialObject, PullError> {
-        let began = Instant::now();
-        let check = DigestCheck::of(self.digest, self.session.options.verify)?;
-        let mut received = PartialObject { offset: 0, check, content, first_byte: None };
+    /// Returns the content of a manifest, and discards that of a blob.
+    pub(super) async fn run(self) -> Result<Vec<u8>, PullError> {
+        let hash = match self.reference.split_once(':').filter(|_| self.session.options.verify) {
+            None => None,
+            Some(("sha256", _)) => Some(Context::new(&SHA256)),
+            Some(("sha512", _)) => Some(Context::new(&SHA512)),
+            Some(_) => return Err(PullError::UnknownDigest(self.reference.to_owned())),
+        };
+        let mut received = PartialObject { offset: 0, hash, content: Vec::new() };
         let mut attempts = 0;
         loop {
             let before = received.offset;
-            let Err(cause) = self.attempt(&mut received, began).await? else { break };
-            // The number of attempts is not limited as long as new bytes arrive.
-            attempts = if received.offset > before { 1 } else { attempts + 1 };
-            if attempts == MAX_ATTEMPTS {
-                return Err(PullError::Broken { kind: self.kind, offset: received.offset, attempts, cause });
+            match self.attempt(&mut received).await {
+                Err(error @ PullError::NoAnswer { .. }) => {
+                    // The number of attempts is not limited as long as new bytes arrive.
+                    attempts = if received.offset > before { 1 } else { attempts + 1 };
+                    if attempts == MAX_ATTEMPTS {
+                        return Err(error);
+                    }
+                }
+                ended => return ended.and_then(|()| self.verify(received)),
             }
             tokio::time::sleep(RETRY_DELAY * attempts).await;
-            self.session.journal.resumed();
+            self.session.options.tally.lock().retries += 1;
         }
-        self.verify(&received)?;
-        self.session.journal.ended(self.kind, received.first_byte, began.elapsed(), received.offset);
-        Ok(received)
     }
 
-    /// Requests the missing part. The inner error is an interruption that can be resumed; the outer one ends the pull.
-    async fn attempt(&self, received: &mut PartialObject, began: Instant) -> Result<Result<(), String>, PullError> {
-        let mut request = self.session.request(Method::GET, self.url.clone());
-        if self.kind == Kind::Manifest {
-            request = request.header("accept", accept());
-        }
-        if received.offset > 0 {
-            request = request.header("range", format!("bytes={}-", received.offset));
-        }
-        let mut response = match request.send().await {
-            Ok(response) => response,
-            Err(error) => return Ok(Err(reason(&error))),
-        };
-        let mut skip = self.already_received(&response, received.offset)?;
-        let mut pace = self.session.options.rate.map(|rate| Pace::new(rate, Instant::now()));
-        loop {
-            let chunk = match response.chunk().await {
-                Ok(Some(chunk)) => chunk,
-                Ok(None) => return Ok(Ok(())),
-                Err(error) => return Ok(Err(reason(&error))),
+    /// Requests the missing part.
+    async fn attempt(&self, received: &mut PartialObject) -> Result<(), PullError> {
+        let (kind, offset) = (self.kind, received.offset);
+        let request = |client: &Client, name: &ImageName| {
+            let request = match kind {
+                Kind::Blob => client.get(name.blob(self.reference)),
+                _ => client.get(name.manifest(self.reference)).header("accept", accept()),
             };
-            received.first_byte.get_or_insert_with(|| began.elapsed());
-            self.session.journal.received(chunk.len());
+            if offset > 0 { request.header("range", format!("bytes={offset}-")) } else { request }
+        };
+        let mut response = self.session.send(kind, self.names, request).await?;
+        let mut skip = self.already_received(&response, offset)?;
+        let limit = if kind == Kind::Blob { self.size.unwrap_or(u64::MAX) } else { MANIFEST_BYTES_MAX };
+        while let Some(chunk) =
+            response.chunk().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })?
+        {
             let duplicate = usize::try_from(skip).unwrap_or(usize::MAX).min(chunk.len());
             skip -= duplicate as u64;
             let new = &chunk[duplicate..];
-            received.check.update(new);
+            received.hash.iter_mut().for_each(|hash| hash.update(new));
             received.offset += new.len() as u64;
-            if let Some(content) = &mut received.content {
-                content.extend_from_slice(new);
+            if received.offset > limit {
+                return Err(PullError::WrongSize { kind });
             }
-            if let Some(pace) = &mut pace {
-                tokio::time::sleep(pace.record(chunk.len(), Instant::now())).await;
+            if kind != Kind::Blob {
+                received.content.extend_from_slice(new);
             }
+            self.session.received(chunk.len()).await;
         }
+        Ok(())
     }
 
     /// How many bytes at the beginning of an answer were received before.
     fn already_received(&self, response: &Response, offset: u64) -> Result<u64, PullError> {
-        match response.status() {
-            // A server may ignore the range and send everything.
-            StatusCode::OK => Ok(offset),
-            StatusCode::PARTIAL_CONTENT => {
-                let range = response.headers().get("content-range").and_then(|value| value.to_str().ok());
-                let begins = range.and_then(|range| range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok());
-                if begins == Some(offset) { Ok(0) } else { Err(PullError::WrongRange { kind: self.kind, offset }) }
-            }
-            status => Err(PullError::Refused { kind: self.kind, status }),
+        // A server may ignore the range and send everything.
+        if response.status() != StatusCode::PARTIAL_CONTENT {
+            return Ok(offset);
         }
+        let range = response.headers().get("content-range").and_then(|value| value.to_str().ok());
+        let begins = range.and_then(|range| range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok());
+        if begins == Some(offset) { Ok(0) } else { Err(PullError::WrongRange { kind: self.kind }) }
     }
 
-    fn verify(&self, received: &PartialObject) -> Result<(), PullError> {
-        if let Some(expected) = self.size.filter(|size| *size != received.offset) {
-            return Err(PullError::WrongSize { kind: self.kind, expected, actual: received.offset });
+    fn verify(&self, PartialObject { offset, hash, content }: PartialObject) -> Result<Vec<u8>, PullError> {
+        if self.size.is_some_and(|size| size != offset) {
+            return Err(PullError::WrongSize { kind: self.kind });
         }
-        match received.check.clone().mismatch(self.digest) {
-            Some(actual) => Err(PullError::WrongDigest { kind: self.kind, expected: self.digest.to_owned(), actual }),
-            None => Ok(()),
+        if let Some(hash) = hash {
+            let mut hex = String::from(":");
+            hash.finish().as_ref().iter().for_each(|byte| write!(hex, "{byte:02x}").expect("a string takes any text"));
+            if !self.reference.ends_with(&hex) {
+                return Err(PullError::WrongDigest { kind: self.kind, expected: self.reference.to_owned() });
+            }
         }
+        Ok(content)
     }
 }

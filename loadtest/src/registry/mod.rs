@@ -37,7 +37,6 @@
 //! | `authority.rs` | creates test certificates |
 //! | `change.rs` | [`Change`]: everything that can be changed in a running upstream, with its limits; pure |
 //! | `control.rs` | applies a change to the server and its ports, or refuses it |
-//! | `scenario.rs` | [`Scenario`]: changes on a timeline, from a TOML or JSON file |
 //! | `stage.rs` | `/_stage/…`: changes and counters over HTTP, for scripts |
 
 mod answer;
@@ -65,7 +64,6 @@ mod rate;
 mod repositories;
 mod request_log;
 mod route;
-mod scenario;
 mod serve;
 mod stage;
 mod tags;
@@ -83,6 +81,5 @@ pub use fault::{Effect, Fault};
 pub use profile::{Profile, UnknownProfile};
 pub use rate::{Counted, RateLimit, RateState};
 pub use request_log::{End, LoggedRequest};
-pub use scenario::{InvalidScenario, Scenario, Step};
 pub use tls::Tls;
 pub use upstream::Upstream;

@@ -4,10 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::time::timeout;
-use tracing::{info, warn};
 
 use super::control::{Control, Ports};
 use super::dispatch;
@@ -15,8 +14,7 @@ use super::listener::Port;
 use super::route::Origin;
 use super::serve::Server;
 use super::{
-    Auth, Bandwidth, Change, ChangeError, Config, Counters, CreatedImage, Fault, LoggedRequest, RateLimit, RateState,
-    Recipe, Redirect, Scenario, Step,
+    Auth, Bandwidth, Change, ChangeError, Config, Counters, CreatedImage, Fault, LoggedRequest, Recipe, Redirect,
 };
 use crate::index::Bundle;
 
@@ -115,24 +113,6 @@ impl Upstream {
     /// before it stay applied.
     pub async fn change(&self, change: Change) -> Result<Vec<CreatedImage>, ChangeError> {
         self.control().apply(change).await
-    }
-
-    /// Plays a scenario. Returns after its last step, or never if the scenario repeats. A refused step is logged.
-    pub async fn play(&self, scenario: &Scenario) {
-        let mut start = tokio::time::Instant::now();
-        loop {
-            for Step { at, change } in scenario.steps() {
-                tokio::time::sleep_until(start + *at).await;
-                match self.change(change.clone()).await {
-                    Ok(_) => info!(?at, "applied a step of the scenario"),
-                    Err(error) => warn!(?at, %error, "cannot apply a step of the scenario"),
-                }
-            }
-            let Some(every) = scenario.every() else {
-                return;
-            };
-            start += every;
-        }
     }
 
     /// Creates an image as this registry would store it, and pushes it to the repository and tag of the recipe.
@@ -243,16 +223,6 @@ impl Upstream {
     /// Changes how clients authenticate.
     pub fn set_auth(&self, auth: Auth) {
         *self.server.auth.write().expect("the lock is not poisoned") = Arc::new(auth);
-    }
-
-    /// Replaces the rate limits. Only the `spent` part of each new limit counts as used.
-    pub fn set_rates(&self, limits: impl IntoIterator<Item = RateLimit>) {
-        self.server.rates.set(limits.into_iter().collect());
-    }
-
-    /// The rate limits, and what is left of them.
-    pub fn rates(&self) -> Vec<RateState> {
-        self.server.rates.list(Instant::now())
     }
 
     /// Revokes all tokens issued so far.

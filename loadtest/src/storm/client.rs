@@ -8,9 +8,9 @@ use futures::StreamExt as _;
 use reqwest::{Client, Method, Response};
 
 use super::observed::{BodyEnd, ClientRequest, Object, Phase, ReceivedAnswer, RequestOutcome, RequestResult};
+use super::pace::Pace;
 use super::scenario::{ClientPlan, Errand};
 use crate::image::Image;
-use crate::measure::Pace;
 use crate::puller::accept;
 
 /// The longest wait for headers or the next byte: 1.5 times the gateway's timeout for an upstream.

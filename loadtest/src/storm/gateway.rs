@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::observed::{Census, Exit};
 use super::scenario::AuthPlan;
-use crate::measure::process::peak_resident;
+use crate::driver::process::peak_resident;
 use crate::registry::Credentials;
 use crate::storm::error::StormError;
 

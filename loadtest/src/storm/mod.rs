@@ -14,6 +14,7 @@
 //! | `gateway.rs` | starts, inspects and stops the gateway's process, and how long that may take |
 //! | `client.rs` | sends one request and records its answer; timeouts and parallel blobs of a client |
 //! | `run.rs` | the steps of a run; how soon after the faults every image must be available again |
+//! | `pace.rs` | the read rate of a slow client |
 //! | `observed.rs` | [`Observed`]: what was recorded |
 //! | `judge.rs` | calls all checks; limits of memory and open files of the gateway → [`Violation`]s; pure |
 //! | `verdict.rs` | the list of rules, their violations, and the totals |
@@ -29,6 +30,7 @@ mod error;
 mod gateway;
 mod judge;
 mod observed;
+mod pace;
 mod run;
 mod scenario;
 mod traffic;

@@ -3,15 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod auth;
-mod containerd;
 mod counters;
 mod distortions;
 mod faults;
 mod lifecycle;
-mod load;
 mod profiles;
-mod program;
 mod pull;
+mod puller;
 mod redirect;
 mod shaping;
 mod stage;

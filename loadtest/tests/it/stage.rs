@@ -1,8 +1,8 @@
-//! Changes to a running upstream, through `/_stage/` and by a scenario.
+//! Changes to a running upstream, through `/_stage/`.
 
 use reqwest::{Method, Response};
 use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Kind, Scenario};
+use roadstead_loadtest::registry::Config;
 use serde_json::{Value, json};
 
 use crate::world::{REPOSITORY, World, header, manifest_path};
@@ -212,49 +212,4 @@ async fn invalid_input_is_refused_with_the_reason_and_changes_nothing() {
     assert_eq!(world.get_layer().await.status(), 200);
     let registry_path = format!("{}/v2/", world.upstream.stage_url().unwrap());
     assert_eq!(world.client.get(registry_path).send().await.unwrap().status(), 404);
-}
-
-#[tokio::test]
-async fn a_scenario_applies_its_steps_in_order_of_time() {
-    let world = world().await;
-    let scenario = r#"
-        [[steps]]
-        at = "50ms"
-        release = true
-        faults = []
-        images = [{ repository = "late", tag = "1", layers = [10] }]
-
-        [[steps]]
-        faults = [{ kinds = ["manifest_get"], effect = "hold" }]
-    "#;
-    let scenario = Scenario::from_toml(scenario).unwrap();
-    // The step without a time is applied at once. It holds this request until the other step releases it.
-    let held = async {
-        while world.upstream.faults().is_empty() {
-            tokio::task::yield_now().await;
-        }
-        world.get(&manifest_path("1")).await
-    };
-    let ((), answer) = tokio::join!(world.upstream.play(&scenario), held);
-    assert_eq!((answer.status().as_u16(), world.upstream.faults().len()), (200, 0));
-    assert_eq!(world.get("/v2/late/manifests/1").await.status(), 200);
-}
-
-#[tokio::test]
-async fn a_scenario_repeats() {
-    let world = world().await;
-    let scenario = r#"{"every":"30ms","steps":[{"release":true}]}"#;
-    let scenario = Scenario::from_json(scenario).unwrap();
-    let kind = Kind::ManifestGet;
-    world.apply(Method::PUT, "faults", r#"[{"kinds":["manifest_get"],"effect":"hold"}]"#).await;
-    let pulls = async {
-        for _ in 0..3 {
-            assert_eq!(world.get(&manifest_path("1")).await.status(), 200);
-        }
-    };
-    tokio::select! {
-        () = world.upstream.play(&scenario) => panic!("the scenario ended"),
-        () = pulls => {}
-    }
-    assert_eq!(world.upstream.counters().of(kind), 3);
 }

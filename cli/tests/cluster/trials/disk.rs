@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use roadstead_loadtest::history::check;
+use crate::history::check;
 
 use super::leader::until_accepted;
 use super::{in_short_and_long, measured};

@@ -22,7 +22,7 @@ async fn concurrent_pulls_of_one_image_cause_one_download() {
     direct.assert_no_failure("the direct pull");
     world.upstream.reset_counters().await;
 
-    let load = world.load(&["--clients", &clients.to_string(), &image.at(world.balancer)]);
+    let load = world.load(&["--runners", &clients.to_string(), &image.at(world.balancer)]);
     let began = Instant::now();
     let pulls = engines.iter_mut().map(|engine| (engine.name(), engine.pull(&image, world.balancer)));
     let pulls = pulls.collect::<Vec<_>>().into_iter().map(async |(name, pull)| (name, pull.finish(began).await));

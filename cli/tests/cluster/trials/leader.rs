@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::history::check;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use roadstead_loadtest::history::check;
 use roadstead_proto::domain::command::{Bootstrap, Command};
 use roadstead_proto::meta::MetaStore as _;
 
@@ -38,7 +38,7 @@ async fn pulls_and_writes_continue_when_the_leader_is_killed() {
         );
     }
     let names: Vec<String> = images.iter().map(|image| image.at(world.balancer)).collect();
-    let mut args = vec!["--clients", "8", "--time", "1h"];
+    let mut args = vec!["--runners", "8", "--time", "1h"];
     args.extend(names.iter().map(String::as_str));
     let load = world.load(&args);
     for _ in 0..3 {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::history::check;
+use crate::history::check;
 
 use super::leader::until_accepted;
 use super::{in_short_and_long, measured};
@@ -22,11 +22,11 @@ async fn a_gateway_without_any_node_serves_pulls() {
     world.pull_with_clients(&warm, cut_off, 1, TIMEOUT).await;
     world.network.partition(&["gateway1"], &NODES);
 
-    let report = world.load(&["--clients", "8", "--pulls", "2000", &warm.at(cut_off)]).report(TIMEOUT).await;
+    let report = world.load(&["--runners", "8", "--pulls", "2000", &warm.at(cut_off)]).report(TIMEOUT).await;
     report.assert_no_failure("warm pulls at a gateway without nodes");
     measured!("{} warm pulls, the slowest {:.2?}", report.pulls, report.slowest);
     let cold = world.upstream.create_image("library/cold:1", 11, &[2_000_000, 100_000], false).await;
-    let report = world.load(&["--clients", "4", &cold.at(cut_off)]).report(TIMEOUT).await;
+    let report = world.load(&["--runners", "4", &cold.at(cut_off)]).report(TIMEOUT).await;
     report.assert_no_failure("cold pulls at a gateway without nodes");
     measured!("cold pulls, the slowest {:.2?}", report.slowest);
     // The other processes are not affected.
@@ -51,7 +51,7 @@ async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() 
     let upstream = &world.upstream;
     wait_until("the download begins", TIMEOUT, async || upstream.counters().await.bytes_of(&digest) > 0).await;
     let names: Vec<_> = [1, 2].map(|gateway| image.at(world.gateways[gateway].pulls)).to_vec();
-    let followers: Vec<_> = names.iter().map(|name| world.load(&["--clients", "2", name])).collect();
+    let followers: Vec<_> = names.iter().map(|name| world.load(&["--runners", "2", name])).collect();
     let upstream = &world.upstream;
     wait_until("a third of the blob was sent", TIMEOUT, async || {
         upstream.counters().await.bytes_of(&digest) > 13_000_000
@@ -130,7 +130,7 @@ async fn pulls_succeed_over_slow_and_lossy_links() {
     measured!("a write was accepted after {:.2?}", until_accepted(&world).await);
     let names: Vec<String> = world.gateways.iter().map(|gateway| image.at(gateway.pulls)).collect();
     let pulls = in_short_and_long(18, 60).to_string();
-    let mut args = vec!["--clients", "6", "--pulls", &pulls];
+    let mut args = vec!["--runners", "6", "--pulls", &pulls];
     args.extend(names.iter().map(String::as_str));
     let report = world.load(&args).report(TIMEOUT).await;
     report.assert_no_failure("pulls over slow and lossy links");

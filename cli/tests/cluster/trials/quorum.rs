@@ -6,7 +6,7 @@ use crate::world::{THREE, TIMEOUT, World};
 
 async fn warm_pulls(world: &mut World, names: &[String], when: &str) {
     let pulls = in_short_and_long(1_000, 10_000).to_string();
-    let mut args = vec!["--clients", "12", "--pulls", &pulls];
+    let mut args = vec!["--runners", "12", "--pulls", &pulls];
     args.extend(names.iter().map(String::as_str));
     let report = world.load(&args).report(TIMEOUT).await;
     report.assert_no_failure(when);
@@ -39,7 +39,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
             .upstream
             .create_image(&format!("library/cold{number}:1"), 20 + number as u64, &[3_000_000, 500_000], false)
             .await;
-        let load = world.load(&["--clients", "4", &image.at(*address)]);
+        let load = world.load(&["--runners", "4", &image.at(*address)]);
         let report = load.report(TIMEOUT).await;
         report.assert_no_failure("a cold pull without a quorum");
         measured!("a cold pull without a quorum took {:.2?}", report.slowest);
@@ -47,7 +47,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     }
     // All gateways serve the image that one of them has fetched.
     let shared = world.upstream.create_image("library/shared:1", 30, &[2_000_000], false).await;
-    let load = world.load(&["--clients", "12", &shared.at(world.balancer)]);
+    let load = world.load(&["--runners", "12", &shared.at(world.balancer)]);
     load.report(TIMEOUT).await.assert_no_failure("cold pulls at all gateways without a quorum");
     measured!(
         "without a quorum the upstream received {} requests for one layer",

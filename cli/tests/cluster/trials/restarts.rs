@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Instant;
 
-use roadstead_loadtest::history::check;
+use crate::history::check;
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::meta::MetaStore as _;
 
@@ -80,7 +80,7 @@ async fn upgrade(nodes_first: bool) {
     }
     // Slow enough that a download is always in progress.
     world.upstream.bandwidth(Some(4_000_000)).await;
-    let mut args = vec!["--clients", "8", "--time", "1h"];
+    let mut args = vec!["--runners", "8", "--time", "1h"];
     args.extend(names.iter().map(String::as_str));
     let load = world.load(&args);
     if nodes_first {

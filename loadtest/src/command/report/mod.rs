@@ -1,0 +1,112 @@
+//! The results of a test. These types are the JSON report.
+//!
+//! | file | what it decides or holds |
+//! |---|---|
+//! | `results.rs` | sums samples up, for each load and server |
+//! | `verdict.rs` | thresholds, the headline, and when the driver was the limit; pure |
+//! | `tables.rs` | the tables, for the terminal and the page |
+//! | `chart.rs` | percentiles over time as SVG |
+//! | `format.rs` | numbers with their units |
+
+mod chart;
+pub(super) mod format;
+mod results;
+mod tables;
+mod verdict;
+
+use std::fmt;
+use std::time::SystemTime;
+
+use askama::Template;
+pub(super) use results::{Cost, LoadResult};
+use serde::Serialize;
+
+#[derive(Debug, Serialize, Template)]
+#[template(path = "report.html")]
+pub(super) struct Report {
+    title: String,
+    pub(super) passed: bool,
+    verdict: String,
+    /// Further missed thresholds, and what limits the meaning of the numbers.
+    notes: Vec<String>,
+    setup: Setup,
+    loads: Vec<LoadResult>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Setup {
+    version: &'static str,
+    started_at: String,
+    ended_at: String,
+    rounds: u32,
+    drivers: Vec<String>,
+    command: String,
+    /// The text of its file.
+    scenario: String,
+}
+
+impl Setup {
+    pub(super) fn new(started_at: SystemTime, rounds: u32, drivers: Vec<String>, scenario: String) -> Self {
+        let [started_at, ended_at] =
+            [started_at, SystemTime::now()].map(|time| humantime::format_rfc3339_seconds(time).to_string());
+        let mut command = "roadstead-loadtest".to_owned();
+        for argument in std::env::args().skip(1) {
+            let is_plain = argument.chars().all(|letter| letter.is_alphanumeric() || "-_./:=,@".contains(letter));
+            command += if argument.starts_with("--") { " \\\n  " } else { " " };
+            command += &if is_plain { argument } else { format!("'{}'", argument.replace('\'', r"'\''")) };
+        }
+        Self { version: env!("CARGO_PKG_VERSION"), started_at, ended_at, rounds, drivers, command, scenario }
+    }
+
+    fn when(&self) -> String {
+        format!("{}, {} to {} UTC", &self.started_at[..10], &self.started_at[11..16], &self.ended_at[11..16])
+    }
+}
+
+/// The style sheet of the web interface.
+const STYLE: &str = include_str!("../../../../gateway/ui/assets/style.css");
+
+impl Report {
+    pub(super) fn new(
+        title: &str,
+        setup: Setup,
+        mut loads: Vec<LoadResult>,
+        incomplete: Option<String>,
+        other_notes: Vec<String>,
+    ) -> Self {
+        loads.iter_mut().flat_map(|load| &mut load.servers).for_each(|measurement| measurement.finish());
+        let mut notes: Vec<_> = incomplete.into_iter().chain(verdict::missed_thresholds(&loads)).collect();
+        let passed = notes.is_empty();
+        let verdict = if passed { verdict::headline(&loads) } else { format!("Failed. {}", notes.remove(0)) };
+        notes.push(verdict::summary(&loads, passed));
+        notes.extend(other_notes.into_iter().chain(verdict::driver_limit(&loads)));
+        Self {
+            title: if title.is_empty() { "Load test" } else { title }.to_owned(),
+            passed,
+            verdict,
+            notes,
+            setup,
+            loads,
+        }
+    }
+
+    pub(super) fn html(&self) -> askama::Result<String> {
+        self.render()
+    }
+
+    fn servers(&self) -> Vec<&str> {
+        self.loads[0].servers.iter().map(|measurement| measurement.server.as_str()).collect()
+    }
+
+    fn charts(&self) -> Vec<(&LoadResult, chart::Chart)> {
+        self.loads.iter().filter_map(|load| Some((load, chart::Chart::new(load)?))).collect()
+    }
+
+    /// For a terminal.
+    pub(super) fn text(&self) -> impl fmt::Display {
+        fmt::from_fn(|f| {
+            tables::all(&self.loads).iter().try_for_each(|table| write!(f, "\n{table}"))?;
+            write!(f, "\n{}, {}\n{}\n{}", self.title, self.setup.when(), self.verdict, self.notes.join("\n"))
+        })
+    }
+}

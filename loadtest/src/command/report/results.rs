@@ -1,0 +1,172 @@
+//! Sums samples up, for each load and server.
+
+use std::collections::BTreeMap;
+
+use roadstead_loadtest::driver::Sample;
+use roadstead_loadtest::driver::scenario::Load;
+use roadstead_loadtest::puller::{Quantiles, Tally};
+use serde::Serialize;
+
+use crate::command::servers::Server;
+
+/// From these parts of the processors on, pulls wait for the driver or for its machine.
+const DRIVER_BUSY: f64 = 0.8;
+const MACHINE_BUSY: f64 = 0.95;
+
+#[derive(Debug, Serialize)]
+pub struct LoadResult {
+    #[serde(flatten)]
+    pub(super) load: Load,
+    pub servers: Vec<Measurement>,
+}
+
+/// One load against one server, in all rounds.
+#[derive(Debug, Default, Serialize)]
+pub struct Measurement {
+    pub(super) server: String,
+    pub(super) completed: u64,
+    pub(super) failed: u64,
+    pub(super) failures: BTreeMap<String, u64>,
+    pub(super) retries: u64,
+    pub(super) bytes: u64,
+    pub(super) seconds: f64,
+    /// Completed pulls per second.
+    pub(super) rate: f64,
+    pub(super) latency_ms: Option<Quantiles>,
+    pub(super) hit_percent: Option<f64>,
+    pub(super) rate_by_round: Vec<f64>,
+    pub(super) median_ms_by_round: Vec<f64>,
+    /// Of this load and those beside it, which have none.
+    pub cost: Option<Cost>,
+    /// One point for each second. The rounds follow each other.
+    pub(super) timeline: Vec<Point>,
+    #[serde(skip)]
+    rounds: Vec<Tally>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Point {
+    pub(super) completed: u64,
+    pub(super) failed: u64,
+    pub(super) p50_ms: f64,
+    pub(super) p99_ms: f64,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct Cost {
+    pub pulls: u64,
+    pub seconds: f64,
+    pub upstream_bytes: Option<u64>,
+    pub upstream_requests: Option<u64>,
+    pub server_processor_seconds: Option<f64>,
+    /// The largest sum of all monitored processes.
+    pub server_memory_bytes: Option<u64>,
+    pub(super) driver_processor_seconds: f64,
+    /// Seconds in which a driver used nearly all of its processors, and those in which it and other processes did.
+    pub(super) driver_busy_seconds: u64,
+    pub(super) machine_busy_seconds: u64,
+}
+
+impl LoadResult {
+    pub fn new(load: &Load, servers: &[Server]) -> Self {
+        let servers =
+            servers.iter().map(|server| Measurement { server: server.name.clone(), ..Measurement::default() });
+        Self { load: load.clone(), servers: servers.collect() }
+    }
+
+    pub fn has_begun(&self) -> bool {
+        !self.servers[0].rounds.is_empty()
+    }
+
+    /// What is counted, in the plural.
+    pub(super) fn unit(&self) -> &'static str {
+        if self.load.client.pulls_images() { "pulls" } else { "requests" }
+    }
+
+    /// How many times as fast the first server is as another: by rate if the runners pull as fast as they can, and otherwise by median time.
+    pub(super) fn factor(&self, other: &Measurement) -> Option<f64> {
+        let first = &self.servers[0];
+        let by_time = other.latency_ms?.p50 / first.latency_ms?.p50;
+        Some(if self.is_unpaced() { first.rate / other.rate } else { by_time })
+    }
+
+    pub(super) fn factor_of_second(&self) -> Option<f64> {
+        self.factor(self.servers.get(1)?)
+    }
+
+    pub(super) fn description(&self) -> String {
+        let Load { name, runners, rate, warm, verify, .. } = &self.load;
+        let pace = rate.map_or_else(|| "closed loop".to_owned(), |rate| format!("open loop at {rate} a second"));
+        let (cache, digests) =
+            (if *warm { "warmed" } else { "not warmed" }, if *verify { "verified" } else { "not verified" });
+        format!(
+            "{name}: {runners} × {}, {pace}, cache {cache}, digests {digests}",
+            format!("{:?}", self.load.client).to_lowercase()
+        )
+    }
+
+    pub(super) fn is_unpaced(&self) -> bool {
+        self.load.rate.is_none() && self.load.pause.0.is_zero() && self.load.ramp.0.is_zero()
+    }
+}
+
+impl Measurement {
+    pub fn begin_round(&mut self) {
+        self.rounds.push(Tally::default());
+    }
+
+    /// Takes the tallies of all drivers.
+    pub fn add_second<'a>(&mut self, tallies: impl Iterator<Item = &'a Tally>) {
+        let mut second = Tally::default();
+        tallies.for_each(|tally| second.add(tally));
+        let Quantiles { p50, p99, .. } = second.latencies.quantiles();
+        self.timeline.push(Point {
+            completed: second.latencies.count(),
+            failed: second.failed(),
+            p50_ms: p50,
+            p99_ms: p99,
+        });
+        self.rounds.last_mut().into_iter().for_each(|round| round.add(&second));
+    }
+
+    pub(super) fn finish(&mut self) {
+        let rate =
+            |tally: &Tally, seconds: f64| if seconds > 0.0 { tally.latencies.count() as f64 / seconds } else { 0.0 };
+        let mut total = Tally::default();
+        for round in &self.rounds {
+            total.add(round);
+            self.seconds += round.seconds;
+            self.rate_by_round.push(rate(round, round.seconds));
+            self.median_ms_by_round.push(round.latencies.quantiles().p50);
+        }
+        (self.completed, self.failed, self.rate) =
+            (total.latencies.count(), total.failed(), rate(&total, self.seconds));
+        self.latency_ms = (self.completed > 0).then(|| total.latencies.quantiles());
+        self.hit_percent = (total.cache_answers > 0).then(|| 100.0 * total.hits as f64 / total.cache_answers as f64);
+        (self.failures, self.retries, self.bytes) = (total.failures, total.retries, total.bytes);
+    }
+}
+
+impl Cost {
+    /// Takes the samples of all drivers.
+    pub fn add_second(&mut self, samples: &[Sample]) {
+        self.driver_processor_seconds += samples.iter().map(|sample| sample.processor_seconds).sum::<f64>();
+        self.driver_busy_seconds += u64::from(samples.iter().any(|sample| sample.driver_busy >= DRIVER_BUSY));
+        self.machine_busy_seconds += u64::from(samples.iter().any(|sample| sample.machine_busy >= MACHINE_BUSY));
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        fn sum<T: std::ops::Add<Output = T>>(one: Option<T>, other: Option<T>) -> Option<T> {
+            one.into_iter().chain(other).reduce(T::add)
+        }
+        self.pulls += other.pulls;
+        self.seconds += other.seconds;
+        self.upstream_bytes = sum(self.upstream_bytes, other.upstream_bytes);
+        self.upstream_requests = sum(self.upstream_requests, other.upstream_requests);
+        self.server_processor_seconds = sum(self.server_processor_seconds, other.server_processor_seconds);
+        self.server_memory_bytes = self.server_memory_bytes.max(other.server_memory_bytes);
+        self.driver_processor_seconds += other.driver_processor_seconds;
+        self.driver_busy_seconds += other.driver_busy_seconds;
+        self.machine_busy_seconds += other.machine_busy_seconds;
+    }
+}

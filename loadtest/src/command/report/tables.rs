@@ -1,0 +1,125 @@
+//! The tables of a report, for the terminal and the page.
+
+use std::fmt;
+
+use roadstead_loadtest::puller::Quantiles;
+
+use super::format::{bytes, millis, number};
+use super::results::{Cost, LoadResult, Measurement};
+
+/// The head of a column, its CSS classes, and its cell. `p2` and `p3` hide it on narrow screens.
+type Column<T> = (&'static str, &'static str, fn(&T) -> Option<String>);
+
+const NUMBERS: [Column<Measurement>; 10] = [
+    ("Completed", "n p3", |row| Some(number(row.completed as f64))),
+    ("Failed", "n", |row| (row.failed > 0).then(|| number(row.failed as f64))),
+    ("Retries", "n p3", |row| (row.retries > 0).then(|| number(row.retries as f64))),
+    ("Rate", "n", |row| Some(format!("{}/s", number(row.rate)))),
+    ("Spread", "n p3", spread),
+    ("Traffic", "n p3", |row| (row.seconds > 0.0).then(|| format!("{}/s", bytes(row.bytes as f64 / row.seconds)))),
+    ("Median", "n p2", |row| latency(row, |all| all.p50)),
+    ("99\u{a0}%", "n", |row| latency(row, |all| all.p99)),
+    ("Slowest", "n p3", |row| latency(row, |all| all.max)),
+    ("Hits", "n p2", |row| row.hit_percent.map(|percent| format!("{}\u{a0}%", number(percent)))),
+];
+
+const COSTS: [Column<Cost>; 7] = [
+    ("From upstream", "n", |cost| cost.upstream_bytes.map(|sum| bytes(sum as f64))),
+    ("Upstream requests", "n p3", |cost| cost.upstream_requests.map(|sum| number(sum as f64))),
+    ("Server cores", "n p2", |cost| cost.server_processor_seconds.map(|used| number(used / cost.seconds))),
+    ("Server per pull", "n", |cost| per_pull(cost, cost.server_processor_seconds?)),
+    ("Server memory", "n p2", |cost| cost.server_memory_bytes.map(|peak| bytes(peak as f64))),
+    ("Driver cores", "n p2", |cost| Some(number(cost.driver_processor_seconds / cost.seconds))),
+    ("Driver per pull", "n p3", |cost| per_pull(cost, cost.driver_processor_seconds)),
+];
+
+fn latency(row: &Measurement, quantile: fn(Quantiles) -> f64) -> Option<String> {
+    row.latency_ms.map(quantile).map(millis)
+}
+
+fn per_pull(cost: &Cost, seconds: f64) -> Option<String> {
+    (cost.pulls > 0).then(|| millis(seconds * 1000.0 / cost.pulls as f64))
+}
+
+/// The lowest and the highest rate of the rounds.
+fn spread(row: &Measurement) -> Option<String> {
+    let rates = || row.rate_by_round.iter().copied();
+    (rates().len() > 1)
+        .then(|| format!("{} to {}", number(rates().fold(f64::MAX, f64::min)), number(rates().fold(0.0, f64::max))))
+}
+
+pub(super) struct Table {
+    pub(super) title: &'static str,
+    /// With their CSS classes.
+    pub(super) heads: Vec<(&'static str, &'static str)>,
+    pub(super) rows: Vec<Row>,
+}
+
+pub(super) struct Row {
+    pub(super) load: String,
+    /// Empty if there is only one.
+    pub(super) server: String,
+    pub(super) cells: Vec<String>,
+}
+
+/// Leaves out the columns and tables that have no values.
+pub(super) fn all(loads: &[LoadResult]) -> Vec<Table> {
+    let (mut numbers, mut costs, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    for (index, result) in loads.iter().enumerate() {
+        let stage = loads[index + 1..].iter().take_while(|next| next.load.beside);
+        let stage = stage.fold(result.load.name.clone(), |names, next| format!("{names} + {}", next.load.name));
+        for row in &result.servers {
+            let (name, server) = (&result.load.name, if result.servers.len() > 1 { row.server.as_str() } else { "" });
+            numbers.push((name.clone(), server, row));
+            costs.extend(row.cost.iter().map(|cost| (stage.clone(), server, cost)));
+            failures
+                .extend(row.failures.iter().map(|(reason, count)| (name.clone(), server, (reason.clone(), *count))));
+        }
+    }
+    let failures: Vec<_> = failures.iter().map(|(name, server, failure)| (name.clone(), *server, failure)).collect();
+    let reasons: [Column<(String, u64)>; 2] = [
+        ("Times", "n", |(_, count)| Some(number(*count as f64))),
+        ("Reason", "reason", |(reason, _)| Some(reason.replace(char::is_control, " "))),
+    ];
+    let tables = [
+        table("In numbers", &NUMBERS, &numbers),
+        table("Why pulls failed", &reasons, &failures),
+        table("What it cost", &COSTS, &costs),
+    ];
+    tables.into_iter().filter(|table| !table.rows.is_empty()).collect()
+}
+
+fn table<T>(title: &'static str, columns: &[Column<T>], rows: &[(String, &str, &T)]) -> Table {
+    let columns: Vec<_> =
+        columns.iter().filter(|(.., cell)| rows.iter().any(|(.., row)| cell(row).is_some())).collect();
+    let rows = rows.iter().map(|(load, server, row)| Row {
+        load: load.clone(),
+        server: (*server).to_owned(),
+        cells: columns.iter().map(|(.., cell)| cell(row).unwrap_or_else(|| "–".to_owned())).collect(),
+    });
+    Table { title, heads: columns.iter().map(|(head, class, _)| (*head, *class)).collect(), rows: rows.collect() }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut lines =
+            vec![[self.title, ""].into_iter().chain(self.heads.iter().map(|(head, _)| *head)).collect::<Vec<_>>()];
+        lines.extend(
+            self.rows
+                .iter()
+                .map(|row| [&row.load, &row.server].into_iter().chain(&row.cells).map(String::as_str).collect()),
+        );
+        for line in &lines {
+            let cells = line.iter().enumerate().map(|(column, cell)| {
+                let width = lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
+                if column >= 2 && self.heads[column - 2].1.starts_with('n') {
+                    format!("{cell:>width$}")
+                } else {
+                    format!("{cell:width$}")
+                }
+            });
+            writeln!(f, "{}", cells.filter(|cell| !cell.is_empty()).collect::<Vec<_>>().join("  ").trim_end())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! Judges the first server, and compares it with the others.
+
+use roadstead_loadtest::driver::scenario::Load;
+
+use super::format::{millis, number};
+use super::results::{Cost, LoadResult, Measurement};
+
+/// A limit in fewer of the seconds does not change the result much.
+const BUSY_PART: f64 = 0.1;
+
+pub(super) fn missed_thresholds(loads: &[LoadResult]) -> Vec<String> {
+    let mut missed = Vec::new();
+    for result in loads {
+        let (load, unit) = (&result.load, result.unit());
+        let Measurement { completed, failed, rate, latency_ms, .. } = result.servers[0];
+        let mut miss = |text: String| {
+            missed.push(if loads.len() > 1 { format!("“{}”: {text}.", load.name) } else { text + "." })
+        };
+        let all = (completed + failed) as f64;
+        if all == 0.0 {
+            miss(format!("No {unit} were made"));
+        } else if 100.0 * failed as f64 > load.max_failed_percent * all {
+            miss(format!("{} of {} {unit} failed", number(failed as f64), number(all)));
+        }
+        let limit = load.max_p99.map(|limit| limit.0.as_secs_f64() * 1000.0);
+        if let Some((limit, latency)) = limit.zip(latency_ms).filter(|(limit, latency)| latency.p99 > *limit) {
+            miss(format!("99 % of the {unit} took up to {}, and the limit is {}", millis(latency.p99), millis(limit)));
+        }
+        if let Some(limit) = load.min_rate.filter(|limit| rate < *limit) {
+            miss(format!("{} {unit} a second are fewer than the required {}", number(rate), number(limit)));
+        }
+    }
+    missed
+}
+
+/// How many pulls failed, and what a test that has passed was required to show.
+pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
+    let failed: u64 = loads.iter().map(|load| load.servers[0].failed).sum();
+    let all = failed + loads.iter().map(|load| load.servers[0].completed).sum::<u64>();
+    let (failed, unit) = (if failed == 0 { "None".to_owned() } else { number(failed as f64) }, loads[0].unit());
+    let limit = match loads.iter().filter_map(|result| result.load.max_p99).collect::<Vec<_>>()[..] {
+        _ if !passed => String::new(),
+        [] => " No limit on time was set.".to_owned(),
+        [limit] if loads.len() == 1 => {
+            format!(" The limit for 99 % of them was {}.", millis(limit.0.as_secs_f64() * 1000.0))
+        }
+        _ => " All limits on time hold.".to_owned(),
+    };
+    let of = if loads[0].servers.len() > 1 { format!(" of {}", loads[0].servers[0].server) } else { String::new() };
+    format!("{failed} of the {} {unit}{of} failed.{limit}", number(all as f64))
+}
+
+pub(super) fn headline(loads: &[LoadResult]) -> String {
+    let (result, first) = (&loads[0], &loads[0].servers[0]);
+    let (name, unit) = (&first.server, result.unit());
+    let Some(second) = result.servers.get(1) else {
+        // In an open loop the number of runners is only a limit.
+        let size = |load: &Load| match load.rate {
+            Some(rate) => format!("{} {unit} a second", number(rate)),
+            None if load.runners == 1 => "1 runner".to_owned(),
+            None => format!("{} runners", number(load.runners as f64)),
+        };
+        let runners = if loads.len() == 1 { size(&result.load) } else { format!("all {} loads", loads.len()) };
+        let slowest = loads.iter().filter_map(|load| Some(load.servers[0].latency_ms?.p99)).fold(0.0, f64::max);
+        return format!("Passed. {name} holds {runners}: 99 % of the {unit} took up to {}.", millis(slowest));
+    };
+    let failed_loads = |server: usize| loads.iter().filter(|load| load.servers[server].failed > 0).count();
+    if let Some(worst) = (1..result.servers.len())
+        .max_by_key(|other| failed_loads(*other))
+        .filter(|worst| failed_loads(*worst) > failed_loads(0))
+    {
+        let other = &result.servers[worst].server;
+        return format!(
+            "Pulls failed in {} of {} loads with {name}, and in {} with {other}.",
+            failed_loads(0),
+            loads.len(),
+            failed_loads(worst)
+        );
+    }
+    let range = |measured: &Measurement| {
+        let rounds = if result.is_unpaced() { &measured.rate_by_round } else { &measured.median_ms_by_round };
+        (rounds.iter().copied().fold(f64::MAX, f64::min), rounds.iter().copied().fold(0.0, f64::max))
+    };
+    let (other, load) = (&second.server, &result.load.name);
+    match (result.factor(second), range(first), range(second)) {
+        (None, ..) => format!("Only {name} was measured."),
+        (Some(factor), one, another) if (one.0 <= another.1 && another.0 <= one.1) || (factor - 1.0).abs() < 0.05 => {
+            format!("“{load}”: {name} is about as fast as {other}.")
+        }
+        (Some(factor), ..) if factor > 1.0 => format!("“{load}”: {name} is {factor:.1} times as fast as {other}."),
+        (Some(factor), ..) => format!("“{load}”: {other} is {:.1} times as fast as {name}.", 1.0 / factor),
+    }
+}
+
+pub(super) fn driver_limit(loads: &[LoadResult]) -> Option<String> {
+    let was_busy = |seconds: fn(&Cost) -> u64| {
+        let is_busy = |cost: &Cost| seconds(cost) as f64 > BUSY_PART * cost.seconds;
+        let busy = loads.iter().filter(|load| load.servers.iter().flat_map(|server| &server.cost).any(is_busy));
+        let names: Vec<_> = busy.map(|result| format!("“{}”", result.load.name)).collect();
+        (!names.is_empty()).then(|| if names.len() > 3 { format!("{} loads", names.len()) } else { names.join(", ") })
+    };
+    if let Some(loads) = was_busy(|cost| cost.driver_busy_seconds) {
+        return Some(format!(
+            "In {loads}, the driver was the limit, and not the server. Add drivers (--drivers), or use --no-verify."
+        ));
+    }
+    let loads = was_busy(|cost| cost.machine_busy_seconds)?;
+    Some(format!(
+        "In {loads}, the driver shared a machine that had no free processor. The server may be faster than shown: repeat the test from another machine."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use roadstead_loadtest::driver::Sample;
+    use roadstead_loadtest::puller::Tally;
+
+    use super::*;
+
+    /// Each server has rounds of one second, with this many pulls of 10 ms.
+    fn measured(servers: &[&[u64]]) -> [LoadResult; 1] {
+        let measure = |(name, rounds): (&str, &&[u64])| {
+            let mut measurement = Measurement::default();
+            measurement.server = name.to_owned();
+            for pulls in *rounds {
+                let mut tally = Tally { seconds: 1.0, ..Tally::default() };
+                (0..*pulls).for_each(|_| tally.latencies.record(Duration::from_millis(10)));
+                measurement.begin_round();
+                measurement.add_second([&tally].into_iter());
+            }
+            measurement.finish();
+            measurement
+        };
+        [LoadResult { load: Load::default(), servers: ["A", "B"].into_iter().zip(servers).map(measure).collect() }]
+    }
+
+    #[test]
+    fn a_difference_within_the_spread_is_none() {
+        assert_eq!(headline(&measured(&[&[190, 190], &[100, 100]])), "“Pulls”: A is 1.9 times as fast as B.");
+        assert_eq!(headline(&measured(&[&[100, 100], &[190, 190]])), "“Pulls”: B is 1.9 times as fast as A.");
+        assert_eq!(headline(&measured(&[&[100, 280], &[100, 110]])), "“Pulls”: A is about as fast as B.");
+    }
+
+    #[test]
+    fn a_busy_driver_is_named_as_the_limit() {
+        for (driver_busy, machine_busy, expected) in
+            [(0.9, 1.0, Some("the driver was the limit")), (0.4, 1.0, Some("no free processor")), (0.4, 0.6, None)]
+        {
+            let mut loads = measured(&[&[1]]);
+            let cost = loads[0].servers[0].cost.get_or_insert_default();
+            cost.seconds = 1.0;
+            cost.add_second(&[Sample::default(), Sample { driver_busy, machine_busy, ..Sample::default() }]);
+            let said = driver_limit(&loads);
+            assert_eq!(
+                said.as_ref().map(|said| expected.is_some_and(|text| said.contains(text))),
+                expected.map(|_| true),
+                "{said:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! Plays a scenario. In each round, the servers take turns at each stage: the loads that run at the same time.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use indicatif::{ProgressBar, ProgressStyle};
+use roadstead_loadtest::driver::images::ImageSet;
+use roadstead_loadtest::driver::scenario::{Event, Load, Scenario};
+use roadstead_loadtest::driver::units::Span;
+use roadstead_loadtest::driver::{Job, Sample, Work};
+use roadstead_loadtest::puller::Tally;
+use roadstead_loadtest::registry::{Change, Config, Upstream};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::drivers::{Drivers, token_variable};
+use super::report::{Cost, LoadResult, format};
+use super::servers::{Server, read_monitor};
+
+/// Without a terminal, the seconds between two lines of progress.
+const LINE_SECONDS: u64 = 5;
+
+/// Undoes what the events of the last turn did to the upstream.
+const RESET: &str = "faults = []\nquirks = []\nrates = []\nbandwidth = {}\nauth = 'none'\nredirect = false\nrelease = true\ndown = false";
+
+pub(super) struct Plan {
+    pub(super) scenario: Scenario,
+    pub(super) servers: Vec<Server>,
+    /// Empty if the images are synthetic.
+    pub(super) images: Vec<String>,
+    /// Names of events with their shell commands.
+    pub(super) commands: Vec<(String, String)>,
+    pub(super) rounds: u32,
+    pub(super) upstream_listen: SocketAddr,
+}
+
+impl Plan {
+    /// Sentences for the report, which would otherwise show a failover that never happened.
+    pub(super) fn events_without_effect(&self) -> Vec<String> {
+        let idle = self.scenario.events().filter(|event| {
+            event.rebuild.is_none()
+                && event.upstream.is_none()
+                && self.commands.iter().all(|(name, _)| *name != event.name)
+        });
+        idle.map(|event| format!("The driver did nothing at the event “{}”, which had no --on.", event.name)).collect()
+    }
+}
+
+/// One stage against one server.
+struct Turn<'a> {
+    plan: &'a Plan,
+    loads: &'a [Load],
+    server: &'a Server,
+    position: usize,
+    upstream: Option<&'a Upstream>,
+    /// The images when the stage begins, and after each of its rebuilds.
+    versions: &'a [ImageSet],
+    stop: &'a CancellationToken,
+}
+
+pub(super) async fn play(
+    plan: &Plan,
+    drivers: &mut Drivers,
+    stop: &CancellationToken,
+    results: &mut [LoadResult],
+) -> anyhow::Result<()> {
+    let Plan { scenario, servers, upstream_listen: listen, .. } = plan;
+    // A wrong address must not cost a warm-up.
+    let client = drivers.access.access(0)?.client(true);
+    for monitor in servers.iter().flat_map(|server| &server.monitors) {
+        read_monitor(&client, monitor).await.with_context(|| format!("cannot read --monitor {monitor}"))?;
+    }
+    let mut upstream = None;
+    if plan.images.is_empty() {
+        let started = Upstream::start(Config { listen: *listen, ..Config::default() }).await;
+        upstream = Some(started.with_context(|| format!("cannot listen on {listen} (--upstream-listen)"))?);
+    }
+    let needs_new_images =
+        scenario.loads.iter().any(|load| !load.warm) || scenario.events().any(|event| event.rebuild.is_some());
+
+    let mut versions = vec![ImageSet::default()];
+    for round in 0..plan.rounds {
+        if let Some(upstream) = upstream.as_ref().filter(|_| round == 0 || needs_new_images) {
+            eprintln!("Creating the synthetic images, to be served at {}", upstream.url());
+            let seed = if needs_new_images { SystemTime::UNIX_EPOCH.elapsed()?.as_nanos() as u64 } else { 0 };
+            let scenario = scenario.clone();
+            versions = spawn_blocking(move || ImageSet::versions(&scenario, seed)).await?;
+        }
+        let (mut first_load, mut first_version) = (0, 0);
+        for loads in scenario.stages() {
+            let rebuilds = loads.iter().flat_map(|load| &load.events).filter(|event| event.rebuild.is_some()).count();
+            let versions = &versions[first_version..=first_version + rebuilds];
+            for index in (0..servers.len()).map(|turn| (turn + round as usize) % servers.len()) {
+                if stop.is_cancelled() {
+                    return Ok(());
+                }
+                let turn = Turn {
+                    plan,
+                    loads,
+                    server: &servers[index],
+                    position: index,
+                    upstream: upstream.as_ref(),
+                    versions,
+                    stop,
+                };
+                turn.prepare(drivers, round == 0 || needs_new_images).await?;
+                turn.measure(drivers, round, &mut results[first_load..][..loads.len()]).await?;
+            }
+            first_load += loads.len();
+            first_version += rebuilds;
+        }
+    }
+    Ok(())
+}
+
+impl Turn<'_> {
+    fn events(&self) -> impl Iterator<Item = &Event> {
+        self.loads.iter().flat_map(|load| &load.events)
+    }
+
+    fn job(&self, loads: impl Iterator<Item = Load>, rebuilds: usize) -> Job {
+        let times = self.events().filter(|event| event.rebuild.is_some()).map(|event| event.at).take(rebuilds);
+        let tag =
+            |version: &ImageSet| if self.upstream.is_some() { format!(":{}", version.tag) } else { String::new() };
+        let work = loads.map(|load| match self.upstream {
+            Some(_) => Work { images: self.versions[0].repositories(&load.images), load },
+            None => Work { images: self.plan.images.clone(), load },
+        });
+        Job {
+            servers: self.plan.servers.iter().map(|server| server.name.clone()).collect(),
+            server: self.position,
+            prefixes: self.server.prefixes.clone(),
+            work: work.collect(),
+            tags: std::iter::once(Span::default()).chain(times).zip(self.versions.iter().map(tag)).collect(),
+            ..Job::default()
+        }
+    }
+
+    /// Resets the upstream, and pulls the images of warm loads at each address.
+    async fn prepare(&self, drivers: &mut Drivers, is_cold: bool) -> anyhow::Result<()> {
+        if let Some(upstream) = self.upstream {
+            // Other drivers may ask for a new tag a moment before its event. A tag that moves begins at its first version.
+            self.versions.iter().rev().for_each(|version| version.push(upstream));
+            upstream.change(toml::from_str::<Change>(RESET)?).await?;
+            upstream.change(self.plan.scenario.upstream.clone()).await?;
+        }
+        let (name, runners) = ("Warming the cache".to_owned(), self.server.prefixes.len() as u64);
+        let warm: Vec<_> = self.loads.iter().filter(|load| load.warm && is_cold).collect();
+        if warm.is_empty() {
+            return Ok(());
+        }
+        let wants_all = warm.iter().any(|load| load.images.is_empty());
+        let images = warm.iter().filter(|_| !wants_all).flat_map(|load| load.images.clone()).collect();
+        let job = self.job([Load { name, runners, images, verify: warm[0].verify, ..Load::default() }].into_iter(), 0);
+        let mut display = LiveDisplay::new(&job, String::new());
+        drivers.play(Job { is_warm_up: true, ..job }, self.stop, |samples| display.show(samples)).await?;
+        let Some(reason) = display.total.failures.keys().next() else { return Ok(()) };
+        let advice = match self.upstream {
+            _ if reason.contains(" 401 ") || reason.contains(" 403 ") => {
+                format!("Put a token that may pull, or USER:PASSWORD, into {}.", token_variable(self.position))
+            }
+            Some(upstream) if !reason.contains("no complete answer") => {
+                format!(
+                    "The server needs the synthetic upstream at {} as its upstream, and has to reach it (--upstream-listen).",
+                    upstream.url()
+                )
+            }
+            _ => "Check the address, the names of the images, and for TLS --ca.".to_owned(),
+        };
+        bail!("cannot warm the cache at {}: {reason}\n{advice}", self.server.prefixes.join(", "))
+    }
+
+    async fn measure(&self, drivers: &mut Drivers, round: u32, results: &mut [LoadResult]) -> anyhow::Result<()> {
+        let server = self.position;
+        let mut versions = self.versions[1..].iter();
+        for event in self.events().filter(|event| event.at.0.is_zero()) {
+            self.apply(event, &mut versions).await?;
+        }
+        let client = drivers.access.access(server)?.client(true);
+        let mut readings = vec![None; self.server.monitors.len()];
+        self.read_monitors(&client, &mut readings, &mut Cost::default()).await;
+        self.upstream.iter().for_each(|upstream| upstream.reset_counters());
+
+        let job = self.job(self.loads.iter().cloned(), usize::MAX);
+        let of_rounds =
+            if self.plan.rounds > 1 { format!(", round {} of {}", round + 1, self.plan.rounds) } else { String::new() };
+        let mut display = LiveDisplay::new(
+            &job,
+            if self.plan.servers.len() > 1 { format!(", {}{of_rounds}", self.server.name) } else { of_rounds },
+        );
+        let (mut of_drivers, mut cost) = (Cost::default(), Cost::default());
+        results.iter_mut().for_each(|result| result.servers[server].begin_round());
+        let began = Instant::now();
+        let pulls = drivers.play(job, self.stop, |samples| {
+            display.show(samples);
+            of_drivers.add_second(samples);
+            for (load, result) in results.iter_mut().enumerate() {
+                result.servers[server].add_second(samples.iter().filter_map(|sample| sample.tallies.get(load)));
+            }
+        });
+        let mut later = self.events().filter(|event| !event.at.0.is_zero()).peekable();
+        let events = async {
+            while let Some(event) = later.peek().copied() {
+                sleep_until(began + event.at.0).await;
+                later.next();
+                self.apply(event, &mut versions).await?;
+            }
+            std::future::pending::<anyhow::Result<()>>().await
+        };
+        let monitors = async {
+            loop {
+                sleep(Duration::from_secs(1)).await;
+                self.read_monitors(&client, &mut readings, &mut cost).await;
+            }
+        };
+        tokio::select! {
+            ended = pulls => ended?,
+            failed = events => failed?,
+            never = monitors => { let _: Infallible = never; }
+        }
+        self.read_monitors(&client, &mut readings, &mut cost).await;
+        if let Some(counters) = self.upstream.map(Upstream::counters) {
+            (cost.upstream_bytes, cost.upstream_requests) = (Some(counters.bytes()), Some(counters.total()));
+        }
+        (cost.seconds, cost.pulls) = (began.elapsed().as_secs_f64(), display.total.latencies.count());
+        [of_drivers, cost].iter().for_each(|cost| results[0].servers[server].cost.get_or_insert_default().add(cost));
+        later.next().map_or(Ok(()), |event| {
+            Err(anyhow!("the load ended before the event “{}”, which did not happen", event.name))
+        })
+    }
+
+    async fn apply(&self, event: &Event, versions: &mut std::slice::Iter<'_, ImageSet>) -> anyhow::Result<()> {
+        if !event.name.is_empty() {
+            eprintln!("Event: {}", event.name);
+        }
+        if let Some(upstream) = self.upstream {
+            event.rebuild.iter().zip(versions).for_each(|(_, version)| version.push(upstream));
+            upstream.change(event.upstream.clone().unwrap_or_default()).await?;
+        }
+        for (name, command) in self.plan.commands.iter().filter(|(name, _)| *name == event.name) {
+            let mut shell = std::process::Command::new("sh");
+            shell.args(["-c", command]).stdout(std::io::stderr());
+            let status = spawn_blocking(move || shell.status()).await??;
+            ensure!(status.success(), "the command of the event “{name}” failed: {status}");
+        }
+        Ok(())
+    }
+
+    /// Adds the processor time since the last readings. A process that is down counts nothing, and one that has restarted counts from zero.
+    async fn read_monitors(&self, client: &reqwest::Client, readings: &mut [Option<f64>], cost: &mut Cost) {
+        let read =
+            futures::future::join_all(self.server.monitors.iter().map(|monitor| read_monitor(client, monitor))).await;
+        let mut memory = None;
+        for (last, (seconds, resident)) in
+            readings.iter_mut().zip(read).filter_map(|(last, read)| Some((last, read.ok()?)))
+        {
+            let before = last.replace(seconds).filter(|before| *before <= seconds).unwrap_or_default();
+            *cost.server_processor_seconds.get_or_insert_default() += seconds - before;
+            *memory.get_or_insert(0) += resident;
+        }
+        cost.server_memory_bytes = cost.server_memory_bytes.max(memory);
+    }
+}
+
+/// A bar on a terminal, and otherwise a line every few seconds. Both go to standard error.
+struct LiveDisplay {
+    bar: ProgressBar,
+    /// The end of the job: in seconds, or else in pulls.
+    time: Option<u64>,
+    pulls: u64,
+    seconds: u64,
+    total: Tally,
+    /// Since the last line.
+    recent: Tally,
+    recent_since: Instant,
+}
+
+impl LiveDisplay {
+    fn new(job: &Job, detail: String) -> Self {
+        let names: Vec<_> = job.work.iter().map(|work| work.load.name.as_str()).collect();
+        eprintln!("{}{detail}", names.join(" + "));
+        let time = job.work.iter().filter_map(|work| work.load.time).map(|time| time.0.as_secs().max(1)).max();
+        let pulls =
+            job.work.iter().map(|Work { load, images }| load.pulls.unwrap_or(load.runners * images.len() as u64));
+        let style = ProgressStyle::with_template("{bar:10} {wide_msg}").expect("the template is valid");
+        let bar = ProgressBar::new(100).with_style(style).with_finish(indicatif::ProgressFinish::AndClear);
+        let (total, recent) = Default::default();
+        Self {
+            bar,
+            time,
+            pulls: pulls.fold(0, u64::saturating_add).max(1),
+            seconds: 0,
+            total,
+            recent,
+            recent_since: Instant::now(),
+        }
+    }
+
+    fn show(&mut self, samples: &[Sample]) {
+        for tally in samples.iter().flat_map(|sample| &sample.tallies) {
+            self.total.add(tally);
+            self.recent.add(tally);
+        }
+        self.seconds += 1;
+        let (completed, failed) = (self.total.latencies.count(), self.total.failed());
+        let percent =
+            self.time.map_or((completed + failed) * 100 / self.pulls, |time| self.seconds * 100 / time).min(100);
+        let (recent, seconds) = (&self.recent, self.recent_since.elapsed().as_secs_f64());
+        let time = |millis| if recent.latencies.count() == 0 { "–".to_owned() } else { format::millis(millis) };
+        let quantiles = recent.latencies.quantiles();
+        let line = format!(
+            "{percent:3} % {:4} s  {failed} of {} failed  now: {}/s  {}/s  median {}  99 % {}",
+            self.seconds,
+            format::number((completed + failed) as f64),
+            format::number(recent.latencies.count() as f64 / seconds),
+            format::bytes(recent.bytes as f64 / seconds),
+            time(quantiles.p50),
+            time(quantiles.p99),
+        );
+        if self.seconds.is_multiple_of(LINE_SECONDS) {
+            (self.recent, self.recent_since) = (Tally::default(), Instant::now());
+            if self.bar.is_hidden() {
+                eprintln!("{line}");
+            }
+        }
+        self.bar.set_position(percent);
+        self.bar.set_message(line);
+    }
+}

@@ -1,0 +1,95 @@
+//! A server under test: its addresses, and how its processor time and memory are read.
+
+use std::convert::Infallible;
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use roadstead_loadtest::driver::process::{current_resident, processor_time};
+use roadstead_loadtest::puller::ImageName;
+
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// `[NAME=]VALUE,VALUE,…`
+#[derive(Clone, Debug)]
+pub(super) struct Named {
+    name: Option<String>,
+    values: Vec<String>,
+}
+
+impl FromStr for Named {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        let named = text.split_once('=').filter(|(name, _)| !name.contains('/'));
+        let values = named.map_or(text, |(_, values)| values).split(',').map(str::to_owned).collect();
+        Ok(Self { name: named.map(|(name, _)| name.to_owned()), values })
+    }
+}
+
+impl Named {
+    /// Which server the flag is for. It needs no name if there is only one.
+    pub(super) fn position(&self, servers: &[String]) -> Option<usize> {
+        servers.iter().position(|server| self.name.as_ref().map_or(servers.len() == 1, |name| name == server))
+    }
+
+    pub(super) fn prefixes(&self) -> anyhow::Result<Vec<String>> {
+        let prefix = |address: &String| {
+            let prefix = format!("{}/", address.trim_end_matches('/'));
+            let is_valid = format!("{prefix}image").parse::<ImageName>().is_ok() && !address.contains('@');
+            ensure!(is_valid, "--server {address}: expected [http://|https://]HOST[:PORT][/PATH]");
+            Ok(prefix)
+        };
+        self.values.iter().map(prefix).collect()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Server {
+    pub(super) name: String,
+    pub(super) prefixes: Vec<String>,
+    pub(super) monitors: Vec<String>,
+}
+
+impl Server {
+    /// Without `--server` there is one, whose address is part of the names of the images.
+    pub(super) fn all(flags: &[Named], monitors: &[Named]) -> anyhow::Result<Vec<Self>> {
+        let mut servers: Vec<Self> = Vec::new();
+        for flag in flags {
+            let name = flag
+                .name
+                .clone()
+                .unwrap_or_else(|| if flags.len() == 1 { "The server".to_owned() } else { flag.values[0].clone() });
+            ensure!(servers.iter().all(|other| other.name != name), "two servers have the name `{name}`");
+            servers.push(Self { name, prefixes: flag.prefixes()?, monitors: Vec::new() });
+        }
+        if servers.is_empty() {
+            servers.push(Self { name: "The server".to_owned(), prefixes: vec![String::new()], monitors: Vec::new() });
+        }
+        let names: Vec<_> = servers.iter().map(|server| server.name.clone()).collect();
+        for monitor in monitors {
+            ensure!(
+                !monitor.values.concat().contains('@'),
+                "--monitor takes no password, because the report contains the command line"
+            );
+            let server = monitor.position(&names).context("--monitor has to name one of the servers")?;
+            servers[server].monitors.extend(monitor.values.iter().cloned());
+        }
+        Ok(servers)
+    }
+}
+
+/// The processor seconds so far and the resident bytes of a local process, or of one that has Prometheus metrics.
+pub(super) async fn read_monitor(client: &reqwest::Client, monitor: &str) -> anyhow::Result<(f64, u64)> {
+    if let Ok(pid) = monitor.parse() {
+        return Ok((processor_time(&[pid])?.as_secs_f64(), current_resident(&[pid])?));
+    }
+    let metrics = client.get(monitor).timeout(SCRAPE_TIMEOUT).send().await?.error_for_status()?.text().await?;
+    let value = |name: &str| {
+        let sample =
+            metrics.lines().find_map(|line| line.strip_prefix(name).filter(|rest| rest.starts_with([' ', '{'])));
+        let value = sample.and_then(|rest| rest.rsplit('}').next()?.split_whitespace().next()?.parse::<f64>().ok());
+        value.with_context(|| format!("it has no metric {name}"))
+    };
+    Ok((value("process_cpu_seconds_total")?, value("process_resident_memory_bytes")? as u64))
+}

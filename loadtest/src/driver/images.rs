@@ -1,0 +1,69 @@
+//! The synthetic images of a scenario.
+
+use super::scenario::{ImageFamily, Scenario};
+use crate::content::digest_of;
+use crate::image::Image;
+use crate::registry::Upstream;
+
+/// The images of all families at one time.
+#[derive(Clone, Debug, Default)]
+pub struct ImageSet {
+    /// Depends on the content, so that a cache never answers with the manifest of an earlier run.
+    pub tag: String,
+    /// The family, the repository and the image.
+    images: Vec<(String, String, Image)>,
+}
+
+impl ImageSet {
+    /// The images at the start, and after each rebuild in the order of the file. Hashes all layers, and blocks.
+    pub fn versions(scenario: &Scenario, seed: u64) -> Vec<Self> {
+        let mut versions = vec![Self::default().rebuilt(&scenario.images, seed, None)];
+        for event in scenario.events().filter(|event| event.rebuild.is_some()) {
+            let last = &versions[versions.len() - 1];
+            let mut next =
+                last.rebuilt(&scenario.images, seed.wrapping_add(versions.len() as u64), event.rebuild.as_ref());
+            if event.keep_tag {
+                next.tag.clone_from(&last.tag);
+            }
+            versions.push(next);
+        }
+        versions
+    }
+
+    /// With new content for one family and those built on it, or for all.
+    fn rebuilt(&self, families: &[ImageFamily], seed: u64, only: Option<&String>) -> Self {
+        let mut images: Vec<(String, String, Image)> = Vec::new();
+        let mut changed: Vec<_> = only.into_iter().collect();
+        for ImageFamily { name, layers, count, base } in families {
+            if only.is_some() && !changed.contains(&name) && base.as_ref().is_none_or(|base| !changed.contains(&base)) {
+                images.extend(self.images.iter().filter(|(family, ..)| family == name).cloned());
+                continue;
+            }
+            changed.push(name);
+            let sizes: Vec<_> = layers.iter().map(|size| size.0).collect();
+            for number in 1..=count.unwrap_or(1) {
+                let mut builder =
+                    Image::builder(crate::content::mix(seed).wrapping_add(images.len() as u64)).layers(&sizes);
+                if let Some((.., base)) = images.iter().find(|(family, ..)| Some(family) == base.as_ref()) {
+                    builder = builder.base(base);
+                }
+                images.push((name.clone(), format!("loadtest/{name}-{number}"), builder.build()));
+            }
+        }
+        let digests: String = images.iter().map(|(.., image)| image.digest()).collect();
+        Self { tag: digest_of(digests.as_bytes())["sha256:".len()..][..12].to_owned(), images }
+    }
+
+    /// The repositories of these families, or of all. The families take turns, so that each has popular images.
+    pub fn repositories(&self, families: &[String]) -> Vec<String> {
+        let wanted = self.images.chunk_by(|one, next| one.0 == next.0);
+        let wanted = wanted.filter(|images| families.is_empty() || families.contains(&images[0].0));
+        let mut ranked: Vec<_> = wanted.flat_map(|images| images.iter().enumerate()).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, (_, repository, _))| repository.clone()).collect()
+    }
+
+    pub fn push(&self, upstream: &Upstream) {
+        self.images.iter().for_each(|(_, repository, image)| upstream.push(repository, &self.tag, image));
+    }
+}

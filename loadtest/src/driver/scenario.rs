@@ -1,0 +1,231 @@
+//! Scenario files. `docs/operators/load-tests.md` describes the keys.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde::{Deserialize, Serialize};
+
+use super::units::{Size, Span};
+use crate::puller::ClientKind;
+use crate::registry::Change;
+
+/// Each image is hashed before the run, and each runner has connections of its own.
+const IMAGES_MAX: u64 = 10_000;
+const BYTES_MAX: u64 = 1 << 40;
+const RUNNERS_MAX: u64 = 100_000;
+
+macro_rules! built_in {
+    ($($name:literal),*) => { &[$(($name, include_str!(concat!("../../scenarios/", $name, ".toml")))),*] };
+}
+
+/// The names and texts of the scenarios that the program contains.
+pub const BUILT_IN: &[(&str, &str)] = built_in!(
+    "warm-fleet",
+    "nine-o-clock",
+    "cold-stampede",
+    "rolling-tag",
+    "new-base-image",
+    "failover",
+    "slow-clients",
+    "regions",
+    "throughput",
+    "slow-link",
+    "upstream-faults"
+);
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Scenario {
+    pub title: String,
+    /// How the synthetic upstream behaves when a load begins.
+    pub upstream: Change,
+    #[serde(rename = "image")]
+    pub images: Vec<ImageFamily>,
+    #[serde(rename = "load")]
+    pub loads: Vec<Load>,
+}
+
+/// Synthetic images of the same shape and different content.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ImageFamily {
+    pub name: String,
+    pub layers: Vec<Size>,
+    pub count: Option<u32>,
+    /// An earlier family, whose first image is below the layers.
+    pub base: Option<String>,
+}
+
+/// Runners that behave alike. The report has a chart for each load.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Load {
+    pub name: String,
+    /// Runs at the same time as the load before it, and not after it.
+    pub beside: bool,
+    pub client: ClientKind,
+    pub runners: u64,
+    /// Pulls per second that are due, however fast the server is (open loop). Without it, each runner pulls again after its pause.
+    pub rate: Option<f64>,
+    pub ramp: Span,
+    pub pause: Span,
+    pub time: Option<Span>,
+    pub pulls: Option<u64>,
+    /// Names of families; all if empty.
+    pub images: Vec<String>,
+    /// The exponent of Zipf's law. With 0, the images are pulled in turn.
+    pub zipf: f64,
+    /// Whether each image is pulled before the measurement.
+    pub warm: bool,
+    /// The address of the server that the runners try first, counted from 1. By default they are spread.
+    pub address: Option<usize>,
+    /// Bytes per second of each runner.
+    pub bandwidth: Option<Size>,
+    /// Added to each request.
+    pub latency: Span,
+    pub verify: bool,
+    pub timeout: Span,
+    pub max_p99: Option<Span>,
+    pub max_failed_percent: f64,
+    pub min_rate: Option<f64>,
+    #[serde(rename = "event", skip_serializing)]
+    pub events: Vec<Event>,
+}
+
+impl Default for Load {
+    fn default() -> Self {
+        Self {
+            name: "Pulls".to_owned(),
+            beside: false,
+            client: ClientKind::Containerd,
+            runners: 1,
+            rate: None,
+            ramp: Span::default(),
+            pause: Span::default(),
+            time: None,
+            pulls: None,
+            images: Vec::new(),
+            zipf: 0.0,
+            warm: true,
+            address: None,
+            bandwidth: None,
+            latency: Span::default(),
+            verify: true,
+            timeout: Span(Duration::from_secs(600)),
+            max_p99: None,
+            max_failed_percent: 0.0,
+            min_rate: None,
+            events: Vec::new(),
+        }
+    }
+}
+
+/// Something that happens during a load.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Event {
+    pub at: Span,
+    /// Marks the chart. `--on` runs a command by this name.
+    pub name: String,
+    /// The family that gets new layers. Those that are built on it get new layers too.
+    pub rebuild: Option<String>,
+    /// Whether the rebuild moves the tag. Otherwise the runners pull a new tag from then on.
+    pub keep_tag: bool,
+    pub upstream: Option<Change>,
+}
+
+impl Scenario {
+    /// The loads that run at the same time, in order.
+    pub fn stages(&self) -> impl Iterator<Item = &[Load]> {
+        self.loads.chunk_by(|_, next| next.beside)
+    }
+
+    pub fn events(&self) -> impl Iterator<Item = &Event> {
+        self.loads.iter().flat_map(|load| &load.events)
+    }
+
+    /// # Errors
+    ///
+    /// When a name is unknown, or a value is out of range.
+    pub fn check(&self) -> anyhow::Result<()> {
+        ensure!(!self.loads.is_empty(), "the scenario has no [[load]]");
+        self.upstream.check()?;
+        let known = |families: &[ImageFamily], name: &String| {
+            ensure!(families.iter().any(|family| family.name == *name), "no earlier [[image]] has the name `{name}`");
+            Ok(())
+        };
+        let (mut images, mut bytes) = (0, 0_u64);
+        for (index, ImageFamily { name, layers, count, base }) in self.images.iter().enumerate() {
+            let is_valid = name
+                .split('-')
+                .all(|part| !part.is_empty() && part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9')));
+            ensure!(is_valid, "the name of the image `{name}` may have only lower-case letters, digits and hyphens");
+            ensure!(known(&self.images[..index], name).is_err(), "two images have the name `{name}`");
+            base.iter().try_for_each(|base| known(&self.images[..index], base))?;
+            let count = u64::from(count.unwrap_or(1));
+            ensure!(count > 0, "the `count` of the image `{name}` must be at least 1");
+            images += count;
+            bytes = layers.iter().fold(bytes, |sum, size| sum.saturating_add(size.0.saturating_mul(count)));
+        }
+        ensure!(
+            images <= IMAGES_MAX && bytes <= BYTES_MAX,
+            "a scenario may have at most {IMAGES_MAX} images and 1 TiB"
+        );
+        let is_in_order =
+            |stage: &[Load]| stage.iter().flat_map(|load| &load.events).is_sorted_by_key(|event| event.at.0);
+        ensure!(self.stages().all(is_in_order), "events must be listed in the order of their times");
+        for load in &self.loads {
+            let mut families = load.images.iter().chain(load.events.iter().flat_map(|event| &event.rebuild));
+            let checked = families.try_for_each(|name| known(&self.images, name)).and_then(|()| load.check());
+            checked.with_context(|| format!("in the load “{}”", load.name))?;
+        }
+        Ok(())
+    }
+}
+
+impl Load {
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        ensure!((1..=RUNNERS_MAX).contains(&self.runners), "`runners` must be 1 to {RUNNERS_MAX}");
+        ensure!(self.rate.is_none_or(|rate| (0.001..=1e7).contains(&rate)), "`rate` must be 0.001 to 10,000,000");
+        ensure!((0.0..=10.0).contains(&self.zipf), "`zipf` must be 0 to 10");
+        ensure!(self.address != Some(0), "`address` counts from 1");
+        for Event { at, name, upstream, .. } in &self.events {
+            ensure!(
+                at.0.is_zero() || self.time.is_none_or(|time| at.0 < time.0),
+                "the event “{name}” is after the end"
+            );
+            upstream.iter().try_for_each(Change::check)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_built_in_scenarios_are_valid() {
+        for (name, text) in BUILT_IN {
+            toml::from_str::<Scenario>(text).expect(name).check().expect(name);
+        }
+    }
+
+    #[test]
+    fn an_invalid_scenario_is_refused_with_the_reason() {
+        for (text, reason) in [
+            ("", "has no [[load]]"),
+            ("[[load]]\nrunner = 1", "unknown field `runner`"),
+            ("[[load]]\ntime = 'soon'", "`soon` is not a valid duration"),
+            ("[[load]]\nrate = nan", "in the load “Pulls”: `rate` must be"),
+            ("[[load]]\nimages = ['app']", "no earlier [[image]] has the name `app`"),
+            ("[[load]]\ntime = '1s'\nevent = [{ at = '2s', name = 'late' }]", "“late” is after the end"),
+            ("image = [{ name = 'a', layers = ['9GB'], count = 9000 }]\n[[load]]", "at most 10000 images and 1 TiB"),
+        ] {
+            let checked =
+                toml::from_str::<Scenario>(text).map_err(anyhow::Error::from).and_then(|parsed| parsed.check());
+            let error = format!("{:#}", checked.unwrap_err());
+            assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+}

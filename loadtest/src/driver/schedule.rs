@@ -1,0 +1,60 @@
+//! When a pull is due, and which image it pulls. Each pull has a number, so that all drivers and servers get the same sequence.
+
+use std::time::Duration;
+
+use crate::content::mix;
+
+/// The time of a pull in an open loop, whose rate rises evenly during the ramp.
+pub(super) fn due(pull: u64, rate: f64, ramp: Duration) -> Duration {
+    let (at_full_rate, ramp) = (pull as f64 / rate, ramp.as_secs_f64());
+    Duration::from_secs_f64(if at_full_rate < ramp / 2.0 {
+        (2.0 * ramp * at_full_rate).sqrt()
+    } else {
+        at_full_rate + ramp / 2.0
+    })
+}
+
+/// A number from 0 up to 1 that looks random.
+pub(super) fn chance(pull: u64) -> f64 {
+    (mix(pull.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 11) as f64 / (1_u64 << 53) as f64
+}
+
+/// Zipf's law: the image of rank `k` has the weight `1 / k^exponent`.
+#[derive(Debug)]
+pub(super) struct Popularity {
+    cumulative: Vec<f64>,
+}
+
+impl Popularity {
+    pub(super) fn new(images: usize, exponent: f64) -> Self {
+        let add = |sum: &mut f64, rank: usize| {
+            *sum += (rank as f64).powf(-exponent);
+            Some(*sum)
+        };
+        Self { cumulative: (1..=images).scan(0.0, add).collect() }
+    }
+
+    pub(super) fn image(&self, pull: u64) -> usize {
+        let drawn = chance(pull) * self.cumulative.last().unwrap_or(&0.0);
+        self.cumulative.partition_point(|sum| *sum < drawn)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ramp_has_half_the_pulls_of_the_full_rate() {
+        let seconds = [0, 25, 100, 110].map(|pull| due(pull, 10.0, Duration::from_secs(20)).as_secs_f64());
+        assert_eq!(seconds, [0.0, 10.0, 20.0, 21.0]);
+    }
+
+    #[test]
+    fn the_second_image_is_half_as_popular_as_the_first() {
+        let popularity = Popularity::new(3, 1.0);
+        let mut pulls = [0.0_f64; 3];
+        (0..110_000).for_each(|pull| pulls[popularity.image(pull)] += 1.0);
+        assert_eq!(pulls.map(|pulls| (pulls / 2000.0).round()), [30.0, 15.0, 10.0]);
+    }
+}

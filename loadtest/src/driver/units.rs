@@ -1,0 +1,84 @@
+//! Sizes such as `10MB` and `4MiB`, and durations such as `1m 30s`, as people write them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// Longer durations are mistakes, and could overflow a clock.
+const SPAN_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// A number of bytes in a scenario.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Size(pub u64);
+
+/// A duration in a scenario.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Span(pub Duration);
+
+impl TryFrom<String> for Size {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        size(&text).map(Self)
+    }
+}
+
+impl From<Size> for String {
+    fn from(size: Size) -> Self {
+        size.0.to_string()
+    }
+}
+
+impl TryFrom<String> for Span {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let duration = humantime::parse_duration(&text).ok().filter(|duration| *duration <= SPAN_MAX);
+        duration
+            .map(Self)
+            .ok_or_else(|| format!("`{text}` is not a valid duration: expected 250ms, 30s or 5m, up to 30 days"))
+    }
+}
+
+impl From<Span> for String {
+    fn from(span: Span) -> Self {
+        humantime::format_duration(span.0).to_string()
+    }
+}
+
+/// Parses a number of bytes with a decimal unit (`kB`, `MB`, `GB`), a binary unit (`KiB`, `MiB`, `GiB`) or none.
+pub fn size(text: &str) -> Result<u64, String> {
+    let malformed = || format!("`{text}` is not a valid size: expected a number of bytes such as 4096, 10MB or 4MiB");
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let unit = match unit.trim() {
+        "" | "B" => 1,
+        "kB" | "KB" => 1000,
+        "MB" => 1000 * 1000,
+        "GB" => 1000 * 1000 * 1000,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        _ => return Err(malformed()),
+    };
+    number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit)).ok_or_else(malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_units() {
+        let table =
+            [("0", 0), ("4096", 4096), ("10MB", 10_000_000), ("4MiB", 4 << 20), ("2GiB", 2 << 30), ("1kB", 1000)];
+        for (text, bytes) in table {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "MB", "1X", "-1", "99999999999GiB", "1.5MB"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+}

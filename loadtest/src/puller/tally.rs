@@ -1,0 +1,128 @@
+//! Counts pulls, their times and their bytes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
+
+/// Reasons may contain offsets and digests, so their number needs a limit.
+const REASONS_MAX: usize = 20;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Tally {
+    /// Of the completed pulls.
+    pub latencies: Latencies,
+    /// Failed pulls by reason.
+    pub failures: BTreeMap<String, u64>,
+    /// Bytes of bodies, including incomplete ones.
+    pub bytes: u64,
+    /// Requests that were sent again: after an interruption, or to another address.
+    pub retries: u64,
+    /// Answers for which `Cache-Status` (RFC 9211) says `hit`, and all that have the header.
+    pub hits: u64,
+    pub cache_answers: u64,
+    /// When the last pull ended, since the start of the load.
+    pub seconds: f64,
+}
+
+impl Tally {
+    pub fn fail(&mut self, reason: String, count: u64) {
+        let is_listed = self.failures.len() < REASONS_MAX || self.failures.contains_key(&reason);
+        *self.failures.entry(if is_listed { reason } else { "other reasons".to_owned() }).or_default() += count;
+    }
+
+    pub fn failed(&self) -> u64 {
+        self.failures.values().sum()
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        self.latencies.0.add(&other.latencies.0).expect("a histogram grows as needed");
+        other.failures.iter().for_each(|(reason, count)| self.fail(reason.clone(), *count));
+        self.bytes += other.bytes;
+        self.retries += other.retries;
+        self.hits += other.hits;
+        self.cache_answers += other.cache_answers;
+        self.seconds = self.seconds.max(other.seconds);
+    }
+}
+
+/// The tally of all runners of a load.
+#[derive(Clone, Debug, Default)]
+pub struct SharedTally(Arc<Mutex<Tally>>);
+
+impl SharedTally {
+    pub fn lock(&self) -> MutexGuard<'_, Tally> {
+        // The counters are valid even if a runner panicked while it held the lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A histogram of microseconds, to three significant digits. It is sent as pairs of a value and its count.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(from = "Vec<(u64, u64)>", into = "Vec<(u64, u64)>")]
+pub struct Latencies(Histogram<u64>);
+
+/// In milliseconds.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Quantiles {
+    pub p50: f64,
+    pub p90: f64,
+    pub p99: f64,
+    pub p999: f64,
+    pub max: f64,
+}
+
+impl Latencies {
+    pub fn record(&mut self, latency: Duration) {
+        // Only a value near the end of `u64` is refused.
+        let _ = self.0.record(latency.as_micros() as u64);
+    }
+
+    pub fn count(&self) -> u64 {
+        self.0.len()
+    }
+
+    pub fn quantiles(&self) -> Quantiles {
+        let at = |quantile| self.0.value_at_quantile(quantile) as f64 / 1000.0;
+        Quantiles { p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max: at(1.0) }
+    }
+}
+
+impl Default for Latencies {
+    fn default() -> Self {
+        Self(Histogram::new(3).expect("three digits are supported"))
+    }
+}
+
+impl From<Vec<(u64, u64)>> for Latencies {
+    fn from(counts: Vec<(u64, u64)>) -> Self {
+        let mut latencies = Self::default();
+        for (micros, count) in counts {
+            let _ = latencies.0.record_n(micros, count);
+        }
+        latencies
+    }
+}
+
+impl From<Latencies> for Vec<(u64, u64)> {
+    fn from(latencies: Latencies) -> Self {
+        latencies.0.iter_recorded().map(|value| (value.value_iterated_to(), value.count_at_value())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantiles_cover_the_tallies_of_all_drivers() {
+        let (mut own, mut sent) = (Tally::default(), Tally::default());
+        (1..=500).for_each(|millis| own.latencies.record(Duration::from_millis(millis)));
+        (501..=1000).for_each(|millis| sent.latencies.record(Duration::from_millis(millis)));
+        own.add(&serde_json::from_value(serde_json::to_value(sent).unwrap()).unwrap());
+        let Quantiles { p50, p99, max, .. } = own.latencies.quantiles();
+        assert_eq!([p50, p99, max].map(f64::floor), [500.0, 990.0, 1000.0]);
+    }
+}
