@@ -1,4 +1,4 @@
-# The container image: one program, its libraries and certificate authorities, without a shell.
+# The container image: the server and the load driver, their libraries and certificate authorities, without a shell.
 #
 # From source, in the root of the repository:
 #
@@ -15,7 +15,7 @@ ARG FILES=compiled
 FROM rust:1.95-slim-trixie AS compiled
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile dist && deploy/rootfs.sh target/dist/roadstead /rootfs
+RUN cargo build --locked --profile dist -p roadstead -p roadstead-loadtest && deploy/rootfs.sh target/dist/roadstead /rootfs
 
 FROM scratch AS prebuilt
 COPY . /rootfs

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Collects the files of the container image: the program, the shared libraries that it needs, certificate authorities, licences, and a list
+# Collects the files of the container image: the program, the load driver next to it, the shared libraries that they need, certificate authorities, licences, and a list
 # of all components (SBOM, in the format CycloneDX).
 #
 #   deploy/rootfs.sh PROGRAM DIRECTORY
@@ -20,11 +20,12 @@ copy() { # FILE [TARGET]
 
 documentation=/usr/share/doc/roadstead
 copy "$program" /usr/local/bin/roadstead
+copy "$program-loadtest" /usr/local/bin/roadstead-loadtest
 copy LICENSE $documentation/copyright
 copy /etc/ssl/certs/ca-certificates.crt
 
 packages=(ca-certificates)
-for library in $(ldd "$program" | grep -o '/[^ ]*'); do
+for library in $({ ldd "$program" && ldd "$program-loadtest"; } | grep -o '/[^ ]*' | sort -u); do
     copy "$library"
     # The linker finds libraries in /lib. Newer packages contain them as /usr/lib/….
     packages+=("$({ dpkg-query --search "$library" "/usr$library" 2>/dev/null || true; } | sed 's/:.*//; q')")
@@ -32,7 +33,7 @@ done
 for package in "${packages[@]}"; do copy "/usr/share/doc/$package/copyright"; done
 
 {
-    cargo tree --locked --package roadstead --edges normal --prefix none --no-dedupe | sed -E 's/^(\S+) v(\S+).*/cargo \1 \2/'
+    cargo tree --locked --package roadstead --package roadstead-loadtest --edges normal --prefix none --no-dedupe | sed -E '/^$/d; s/^(\S+) v(\S+).*/cargo \1 \2/'
     # shellcheck disable=SC2016  # dpkg-query replaces the fields.
     dpkg-query --show --showformat 'deb/debian ${Package} ${Version}\n' "${packages[@]}"
 } | sort -u | awk '

@@ -29,7 +29,7 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - run: cargo build --locked --profile dist
+      - run: cargo build --locked --profile dist -p roadstead -p roadstead-loadtest
       - name: The tag is the version
         run: test "$(target/dist/roadstead --version)" = "roadstead ${GITHUB_REF_NAME#v}"
       - name: Package
@@ -38,7 +38,7 @@ jobs:
           deploy/debian/build target/dist/roadstead release
           deploy/rootfs.sh target/dist/roadstead rootfs
           cp rootfs/usr/share/doc/roadstead/sbom.cdx.json "release/$name.sbom.cdx.json"
-          tar -czf "release/$name.tar.gz" LICENSE -C target/dist roadstead
+          tar -czf "release/$name.tar.gz" LICENSE -C target/dist roadstead roadstead-loadtest
           # Artifacts do not keep the modes of files.
           tar -cf "rootfs-$ARCHITECTURE.tar" -C rootfs .
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
