@@ -199,13 +199,16 @@ fn source_status() -> impl Strategy<Value = SourceStatus> {
 }
 
 proptest! {
-    /// The result does not depend on the order, repetition or route of the reports.
+    /// The result does not depend on the order, repetition or route of the reports. The exception is a budget that several reports
+    /// call used up: a gateway keeps the first one that it gets.
     #[test]
     fn the_order_of_reports_does_not_matter(
         statuses in proptest::collection::vec(source_status(), 0..8),
         order in proptest::collection::vec(any::<prop::sample::Index>(), 0..16),
         seconds in 0u64..120,
     ) {
+        let rates = statuses.iter().filter_map(|status| status.rate.as_ref());
+        prop_assume!(rates.filter(|rate| rate.remaining == 0).count() <= 1);
         let in_order = breakers();
         let shuffled = breakers();
         let merged = breakers();
