@@ -70,6 +70,17 @@ tests:
         eval_time: 15m
         exp_samples: [{ labels: '{alertname="RoadsteadPullsFail", severity="critical"}', value: 1 }]
 
+  - name: RoadsteadPullsFail also counts bodies that break off
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_pulls_total{status="200"}', values: 0+97x60 }
+      - { series: 'roadstead_pulls_total{status="502"}', values: 0+3x60 }
+      - { series: roadstead_pull_bodies_broken_total, values: 0+3x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{alertname="RoadsteadPullsFail", severity="critical"}', value: 1 }]
+
   - name: RoadsteadUpstreamFails
     interval: 1m
     input_series:

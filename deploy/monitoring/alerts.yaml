@@ -49,8 +49,9 @@ groups:
           description: No upstream stands for docker.io. Mark its mirror with `roadstead upstream update NAME --stands-for docker.io`.
           runbook: docs/operators/runbook.md#roadsteadbypassed
       - alert: RoadsteadPullsFail
+        # A body that breaks off has status 200.
         expr: >-
-          sum by (cluster, namespace) (rate(roadstead_pulls_total{status=~"5.."}[5m]))
+          sum by (cluster, namespace) (rate(roadstead_pulls_total{status=~"5.."}[5m]) or rate(roadstead_pull_bodies_broken_total[5m]))
           / sum by (cluster, namespace) (rate(roadstead_pulls_total[5m])) > 0.05
         for: 10m
         labels: { severity: critical }

@@ -42,6 +42,10 @@ pub fn joined() -> Step {
     Step::new("An earlier request already fetches it, and this one waits for the result.")
 }
 
+pub fn joined_download(upstream: &str) -> Step {
+    Step::new(format!("An earlier request already downloads it from upstream `{upstream}`, and passes the bytes on."))
+}
+
 pub fn follows() -> Step {
     Step::new("Another gateway already downloads it, and passes the bytes on.")
 }
@@ -65,6 +69,11 @@ pub fn answered(upstream: &str, status: impl Display) -> Step {
 
 pub fn not_here(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` does not have it."))
+}
+
+/// Many registries also deny access to repositories that do not exist.
+pub fn no_access(upstream: &str) -> Step {
+    Step::new(format!("Upstream `{upstream}` denies access: it does not have it, or Roadstead may not read it there."))
 }
 
 pub fn not_stored(cause: impl Display) -> Step {

@@ -245,7 +245,7 @@ impl Fills {
                 }
                 // What another repository downloads is not shown.
                 if fill.target().is_of(view.upstream.id, &target.repository) {
-                    trace::step(steps::joined);
+                    trace::step(|| steps::joined_download(&view.upstream.settings.name));
                 }
                 // The spool must not wait for a reader that has no access yet.
                 let has_access = fill.admits(view.upstream.id, &target.repository);

@@ -12,7 +12,6 @@ use tracing::warn;
 
 use super::error::FetchError;
 use crate::meta::snapshot::UpstreamView;
-use crate::steps;
 use crate::upstream::error::{UpstreamAnswer, UpstreamMiss};
 
 /// What the requested content is named by.
@@ -41,7 +40,7 @@ where
     for (position, view) in upstreams.iter().enumerate() {
         match ask(position, view).await {
             Ok(UpstreamAnswer::Here(found)) => return Ok(found),
-            Ok(UpstreamAnswer::NotHere(_)) => trace::step(|| steps::not_here(&view.upstream.settings.name)),
+            Ok(UpstreamAnswer::NotHere(miss)) => trace::step(|| miss.step(&view.upstream.settings.name)),
             Err(error) if error.is_fault() && (named_by == NamedBy::Digest || may_be_skipped(view)) => {
                 skipped.get_or_insert(error);
             }

@@ -115,6 +115,11 @@ impl Leader {
                 if let Some(outcome) = interruption.outcome() {
                     running.ended(outcome);
                 }
+                if matches!(&interruption, Interruption::Failed(failure) if failure.is_damage())
+                    && fill.copied().is_none()
+                {
+                    self.client.count_damage(&fill.target().view, &fill.target().requester);
+                }
                 drop(unrecorded);
                 return interruption.apply(fill, coordination, others, intake.taken()).await;
             }

@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::header::{CONTENT_TYPE, DATE, HeaderName, RETRY_AFTER};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::time::Timestamp;
 use serde_json::Value;
 
@@ -39,8 +42,14 @@ pub(super) struct StatusResponse {
 }
 
 impl StatusResponse {
-    /// Reads a response. Its body counts as empty if it arrives too slowly.
-    pub(super) async fn read(response: HttpResponse, buffer: Buffer, deadline: &Deadline, now: Timestamp) -> Self {
+    /// Reads a response. Its body counts as empty if it arrives too slowly. `sent` is the `Authorization` of its request.
+    pub(super) async fn read(
+        response: HttpResponse,
+        sent: Option<&HeaderValue>,
+        buffer: Buffer,
+        deadline: &Deadline,
+        now: Timestamp,
+    ) -> Self {
         let status = response.status;
         let headers = response.headers.clone();
         let mut bytes = None;
@@ -49,7 +58,13 @@ impl StatusResponse {
             bytes = deadline.limit(body).await.flatten().ok();
         }
         let content_type = header(&headers, &CONTENT_TYPE).unwrap_or_default();
-        let body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
+        let mut body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
+        // Clients, stories and the log get the message. Replacing only the secret would show where in a known sentence it was.
+        let has_secret = |text: &str| sent.is_some_and(|sent| repeats_credentials(text, sent));
+        body.codes.retain(|code| !has_secret(code));
+        if has_secret(&body.message) {
+            body.message.clear();
+        }
         let is_json = content_type.contains("json");
         let challenge = challenge::choose(&headers);
         let retry_after = retry_after(&headers, now);
@@ -133,6 +148,17 @@ impl StatusResponse {
         };
         UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message }))
     }
+}
+
+/// Whether a message has the value of an `Authorization` header, or the password in it. The end of the value may be cut off or
+/// percent-encoded.
+fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
+    const COMPARED_BYTES: usize = 16;
+    let Some((_, value)) = sent.to_str().ok().and_then(|header| header.split_once(' ')) else { return false };
+    let pair = STANDARD.decode(value).ok().and_then(|pair| String::from_utf8(pair).ok()).map(Secret::new);
+    let password = pair.as_ref().and_then(|pair| pair.expose().split_once(':')).map(|(_, password)| password);
+    let beginning = value.get(..COMPARED_BYTES).unwrap_or(value).trim_end_matches('=');
+    password.into_iter().chain([beginning]).any(|secret| !secret.is_empty() && message.contains(secret))
 }
 
 /// Fails if the headers of a successful response are those of a web page instead of the content.

@@ -11,6 +11,7 @@ use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::{Monotonic, Timestamp};
+use roadstead_proto::domain::traffic::TrafficCounts;
 use roadstead_proto::domain::upstream::{SourceId, UpstreamUrl};
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::trace;
@@ -224,6 +225,11 @@ impl UpstreamClient {
 
     pub(super) fn counter(&self, view: &UpstreamView, requester: &Requester) -> RequestCounter {
         RequestCounter::new(Arc::clone(&self.traffic), Arc::clone(&self.clock), view.upstream.id, requester)
+    }
+
+    /// Counts a fault for content that turned out to be damaged after its request had succeeded.
+    pub(crate) fn count_damage(&self, view: &UpstreamView, requester: &Requester) {
+        self.counter(view, requester).add_total(TrafficCounts { upstream_faults: 1, ..TrafficCounts::default() });
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

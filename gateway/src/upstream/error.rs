@@ -10,6 +10,7 @@ use roadstead_proto::domain::story::{Cause, Step};
 use roadstead_proto::error::ErrorCode;
 
 use crate::buffers::BuffersFull;
+use crate::steps;
 use crate::upstream::http_exchange::ExchangeError;
 
 /// The upstream responded that it does not have the content, or not for this gateway.
@@ -35,6 +36,11 @@ impl UpstreamMiss {
             Self::TokenDenied => "token_denied",
             Self::Forbidden => "forbidden",
         }
+    }
+
+    /// The answer as a step of a pull.
+    pub fn step(self, upstream: &str) -> Step {
+        if self == Self::NotFound { steps::not_here(upstream) } else { steps::no_access(upstream) }
     }
 }
 
@@ -97,6 +103,9 @@ pub enum UpstreamFault {
     /// The response violates the protocol.
     #[error("gave an invalid response; {SEE_LOG}")]
     BadAnswer(String),
+    /// The content does not match its digest or its size.
+    #[error("sent damaged content; {SEE_LOG}")]
+    Damaged(String),
     /// The response was not read to its end, because the memory for buffers is used up.
     #[error(transparent)]
     Full(#[from] BuffersFull),
@@ -156,6 +165,7 @@ impl UpstreamFault {
             | Self::Redirect(_)
             | Self::Full(_)
             | Self::QueueFull
+            | Self::Damaged(_)
             | Self::BadAnswer(_) => ErrorCode::Unavailable,
         }
     }
@@ -202,6 +212,7 @@ impl UpstreamFault {
             }
             Self::Redirect(cause) => format!("redirect not followed: {cause}"),
             Self::BadAnswer(cause) => format!("invalid response: {cause}"),
+            Self::Damaged(cause) => format!("damaged content: {cause}"),
             Self::Paused { fault, retry_in } => {
                 format!("requests are paused for {retry_in:?} after an earlier fault: {}", fault.detail())
             }
@@ -237,6 +248,7 @@ impl UpstreamFault {
             Self::Denied(denial) => {
                 (Cause::UpstreamRefusal, format!("refuses it: {}: {}", denial.code, denial.message))
             }
+            Self::Damaged(_) => (Cause::DamagedContent, "sends damaged content".to_owned()),
             Self::Full(_) | Self::QueueFull => (Cause::Overload, format!("cannot be asked: {fault}")),
             _ if fault.code() == ErrorCode::DeadlineExceeded => {
                 (Cause::UpstreamTimeout, "does not answer in time".to_owned())
@@ -279,6 +291,7 @@ impl UpstreamFault {
             Self::RedirectTarget(_) => "redirect_target",
             Self::Redirect(_) => "redirect",
             Self::BadAnswer(_) => "bad_answer",
+            Self::Damaged(_) => "damaged",
             Self::Full(_) => "no_memory",
             Self::QueueFull => "queue_full",
             Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED => "loop",
@@ -347,6 +360,7 @@ mod tests {
             UpstreamFault::ForeignRealm(cause()),
             UpstreamFault::Redirect(cause()),
             UpstreamFault::BadAnswer(cause()),
+            UpstreamFault::Damaged(cause()),
         ] {
             let paused = UpstreamFault::Paused { fault: Box::new(fault.clone()), retry_in: Duration::from_secs(1) };
             for fault in [fault, paused] {

@@ -71,13 +71,15 @@ pub async fn get(
     if manifest::is_signed_schema_1(&bytes) {
         return Err(UpstreamFault::Denied(Box::new(signed_schema_1())));
     }
+    let damaged = |cause: String| {
+        client.count_damage(view, &deadline.initiator());
+        UpstreamFault::Damaged(cause)
+    };
     // Clients cannot make this check, because they only see the gateway's own header.
     if let Some(stated_digest) = stated_digest
         && Digest::of(stated_digest.algorithm(), &bytes) != stated_digest
     {
-        return Err(UpstreamFault::BadAnswer(
-            "the manifest does not match its Docker-Content-Digest header".to_owned(),
-        ));
+        return Err(damaged("the manifest does not match its Docker-Content-Digest header".to_owned()));
     }
     // The registry's digest algorithm is kept, because each revalidation compares digests.
     let named_digest = reference.digest().or(stated_digest.as_ref());
@@ -86,7 +88,7 @@ pub async fn get(
     if let Some(expected) = reference.digest()
         && digest != *expected
     {
-        return Err(UpstreamFault::BadAnswer(format!("the manifest has digest {digest}, expected {expected}")));
+        return Err(damaged(format!("the manifest has digest {digest}, expected {expected}")));
     }
     // For a tag, a sign-in page with status 200 would be served as the image for a day. For a digest, the bytes
     // match and are a blob.

@@ -225,8 +225,9 @@ impl NextRequest<'_> {
     ) -> Result<Option<UpstreamMiss>, UpstreamFault> {
         let SignIn { client, view, deadline, .. } = self.sign_in;
         let server = ReferredBy(response.remote);
-        let response = StatusResponse::read(response, client.buffer(view), deadline, client.clock.now()).await;
         let sent = self.authorization.as_ref();
+        let header = sent.map(|sent| &sent.header);
+        let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
 
         // Answer a challenge.
         if let Some(challenge) =

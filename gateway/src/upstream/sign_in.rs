@@ -174,7 +174,9 @@ pub(super) async fn ping(
         let response = client.send(view, hop, sent, deadline).await?;
         if !is_redirect(response.status) {
             let server = ReferredBy(response.remote);
-            let response = StatusResponse::read(response, client.buffer(view), deadline, client.clock.now()).await;
+            let header = sent.map(|sent| &sent.header);
+            let response =
+                StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
             let challenge = response.of_root(sent.is_some_and(Authorization::is_password))?;
             return Ok(challenge.map(|challenge| SentChallenge { challenge, server, is_own, is_hidden: true }));
         }

@@ -286,7 +286,8 @@ impl TokenFetch {
         // reaches the idle timeout.
         let deadline = Deadline::after(self.tokens.timeout);
         if response.status != StatusCode::OK {
-            return Ok(Err(StatusResponse::read(response, buffer, &deadline, self.tokens.clock.now()).await));
+            let now = self.tokens.clock.now();
+            return Ok(Err(StatusResponse::read(response, self.credentials.as_ref(), buffer, &deadline, now).await));
         }
         parse_response(&deadline.limit(read_body(response, buffer, ANSWER_MAX_BYTES, "token")).await??).map(Ok)
     }

@@ -71,7 +71,7 @@ impl RequestCounter {
         }
     }
 
-    fn add_total(&self, counts: TrafficCounts) {
+    pub(super) fn add_total(&self, counts: TrafficCounts) {
         self.add(TrafficSeries::Totals, String::new(), counts);
     }
 

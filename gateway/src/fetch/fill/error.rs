@@ -66,6 +66,11 @@ impl FillError {
         Step::failure(cause, format!("The download fails: {self}.")).with_detail(self.detail())
     }
 
+    /// Whether the bytes do not match the digest or the size.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt(_) | Self::TooLarge(_) | Self::SizeChanged { .. })
+    }
+
     /// Whether the upstream has refused the blob. No other upstream may be asked then.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Upstream { fault: UpstreamFault::Denied(_), .. })

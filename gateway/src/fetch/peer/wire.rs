@@ -47,18 +47,9 @@ fn millis(duration: Duration) -> u64 {
 
 /// Encodes a failure that the upstream caused. `None` for a failure of this gateway: the followers then try themselves.
 pub(in crate::fetch) fn failure_to(failure: &FillError) -> Option<pb::Failed> {
-    let bad_answer = |message: String| pb::Failed {
-        reason: UpstreamFault::BadAnswer(String::new()).exact_reason().to_owned(),
-        message,
-        status: None,
-        retry_after_ms: None,
-    };
     match failure {
         FillError::Upstream { fault, .. } => (!fault.is_own()).then(|| fault_to(fault)),
-        FillError::Corrupt(_) | FillError::TooLarge(_) | FillError::SizeChanged { .. } => {
-            Some(bad_answer(failure.to_string()))
-        }
-        FillError::Spool(_) | FillError::Elsewhere | FillError::Abandoned => None,
+        failure => failure.is_damage().then(|| fault_to(&UpstreamFault::Damaged(failure.to_string()))),
     }
 }
 
@@ -76,6 +67,7 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         | UpstreamFault::CredentialsSealed(text)
         | UpstreamFault::ForeignRealm(text)
         | UpstreamFault::Redirect(text)
+        | UpstreamFault::Damaged(text)
         | UpstreamFault::BadAnswer(text) => text.clone(),
         UpstreamFault::Denied(denial) => format!("{}: {}", denial.code, denial.message),
         UpstreamFault::Paused { fault, .. } => fault.exact_reason().to_owned(),
@@ -105,6 +97,7 @@ fn fault_from(m: pb::Failed) -> UpstreamFault {
         ("foreign_realm", _) => UpstreamFault::ForeignRealm(m.message),
         ("redirect_target", Some(status)) => UpstreamFault::RedirectTarget(status),
         ("redirect", _) => UpstreamFault::Redirect(m.message),
+        ("damaged", _) => UpstreamFault::Damaged(m.message),
         ("refused", Some(status)) => {
             let (code, message) = m.message.split_once(": ").unwrap_or(("DENIED", &m.message));
             UpstreamFault::Denied(Box::new(UpstreamDenial {
@@ -192,6 +185,11 @@ mod tests {
         assert!(
             failure_to(&FillError::Upstream { upstream: String::new(), fault: UpstreamFault::QueueFull }).is_none()
         );
-        assert!(failure_to(&FillError::TooLarge(7)).is_some());
+    }
+
+    #[test]
+    fn a_follower_learns_that_the_blob_was_damaged() {
+        let fault = fault_from(failure_to(&FillError::TooLarge(7)).unwrap());
+        assert_eq!(fault.step("a").cause, Some(roadstead_proto::domain::story::Cause::DamagedContent));
     }
 }

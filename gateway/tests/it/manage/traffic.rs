@@ -109,6 +109,17 @@ async fn only_half_hours_in_which_an_upstream_failed_have_faults() {
 }
 
 #[tokio::test]
+async fn a_damaged_manifest_or_blob_is_a_fault_of_its_upstream() {
+    let office = ManagementWorld::open().await;
+    let image = pushed(&office.world, "a", 1);
+    office.world.upstream().set_faults([Fault::new(registry::Effect::Corrupt { at: 5 })]);
+    office.world.get(&manifest("a", "x")).await;
+    total_with(office.reader(), "upstream_faults", 1).await;
+    let _ = crate::answer::read(office.world.begin(&blob("a", image.layers()[0].digest())).await).await;
+    total_with(office.reader(), "upstream_faults", 2).await;
+}
+
+#[tokio::test]
 async fn refused_pulls_are_counted_by_rule() {
     let rules = Rules::new(vec![deny("team/old", None, None), deny("team/*", Some("latest"), None)]).unwrap();
     let world = World::with(vec![registry::Config::default()], |settings| settings[0].rules = rules).await;
