@@ -15,8 +15,9 @@ use crate::written::UNKNOWN;
 pub(super) const LONG_ABOUT: &str = "\
 Find out why a pull failed or was slow.
 
-Takes what the client printed, a request ID or an image, and shows what happened to the request, at whichever gateway. Of the text,
-only request IDs, images and statuses are sent to the server. Without a text, lists the newest requests that failed or were slow.
+Takes what the client printed, a request ID or an image, and shows what happened to the request, at whichever gateway. Of a log, the
+last failed pull counts. Only request IDs, images, digests and statuses are sent to the server. Without a text, lists the newest
+requests that failed or were slow.
 
 Examples:
   docker pull roadstead.example/virtual_registries/container/1/library/alpine:3.20 2>&1 | roadstead why -
@@ -121,7 +122,7 @@ fn answer(why: &Why) -> String {
     let outcome = if story.failed { "The pull failed." } else { "The client got what it requested." };
     let mut text = format!("{outcome} {}\n{}\n", cell(&why.summary), cell(&why.advice));
     if !why.is_certain {
-        text.push_str("The text names no request and no image: this is the newest request that ended in that way.\n");
+        text.push_str("This is the newest request that fits the text. It may be of another pull.\n");
     }
     let by = story.principal.as_ref().map(|name| format!(" by {}", cell(name))).unwrap_or_default();
     let from = story.client.as_ref().map(|address| format!(" from {}", cell(address))).unwrap_or_default();

@@ -27,7 +27,8 @@ pub struct Why {
     pub summary: String,
     /// What to do next.
     pub advice: String,
-    /// Whether the text names the request or the image. Otherwise the first story may be that of another pull.
+    /// Whether the text names the request of the first story, or its image or digest and no other request. Otherwise that story may
+    /// be of another pull.
     pub is_certain: bool,
     /// False if the metadata has no quorum, so that the newest stories of other gateways are missing.
     pub is_complete: bool,
@@ -116,7 +117,7 @@ names! {
         UpstreamRefusal = "upstream_refusal",
         /// The rate limit of an upstream is reached.
         RateLimit = "rate_limit",
-        /// A blob does not match its digest or its size.
+        /// A blob or manifest does not match its digest or its size.
         DamagedContent = "damaged_content",
         /// No upstream has it.
         NotFound = "not_found",

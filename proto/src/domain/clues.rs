@@ -1,12 +1,14 @@
-//! What the text that a client printed says about a pull: request ids, images, statuses, and failures of the client itself.
+//! What the text that a client printed says about a pull: request ids, images, digests, statuses, and failures of the client
+//! itself. Of a log with several pulls, only the last one that failed counts.
 
 use std::fmt;
 
+use super::digest::Digest;
 use super::image::Reference;
 use super::image_reference::{ImageReference, without_command};
 use super::story::{Cause, Story};
 
-/// Most request ids, and most images. In a long log, the last ones are those of the failure.
+/// Most clues of each kind. The last ones are kept.
 const CLUES_MAX: usize = 4;
 /// Longest request id that a gateway accepts from a client.
 pub const REQUEST_ID_MAX: usize = 64;
@@ -44,11 +46,23 @@ const SYMPTOMS: [(Symptom, &[&str]); 10] = [
     ),
 ];
 
+/// In lower case: what the errors of clients have, and those of other programs rarely.
+const CLIENT_PHRASES: [&str; 7] = [
+    "error response from daemon",
+    "error pulling",
+    "unexpected http status",
+    "failed to copy:",
+    "/v2/",
+    "layer",
+    "blob",
+];
+
 /// See the module documentation. Its text form contains nothing else of the text, which may have secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Clues {
     request_ids: Vec<String>,
     images: Vec<ImageReference>,
+    digests: Vec<Digest>,
     symptoms: Vec<Symptom>,
 }
 
@@ -103,6 +117,67 @@ fn shows(line: &str, (symptom, phrases): &(Symptom, &[&str])) -> bool {
     is_of_pull && phrases.iter().any(|phrase| line.contains(phrase))
 }
 
+fn has_symptom(line: &str) -> bool {
+    let line = line.to_lowercase();
+    SYMPTOMS.iter().any(|symptom| shows(&line, symptom))
+}
+
+fn request_ids_in(text: &str) -> impl Iterator<Item = &str> {
+    marked(text, "(request ").filter(|id| is_request_id(id.as_bytes()))
+}
+
+/// The digests in a line that shows a failure. Other lines list all layers of an image.
+fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
+    let words = line.split(|char: char| !char.is_ascii_alphanumeric() && char != ':');
+    let digests = words.map(|word| word.trim_end_matches(':')).filter(|word| word.parse::<Digest>().is_ok());
+    let has_failed = has_symptom(line);
+    digests.filter(move |_| has_failed)
+}
+
+/// Whether a line that names no image is the error of a client, and not that of another program in the same job.
+fn is_from_client(line: &str) -> bool {
+    let line = line.trim().to_lowercase();
+    line == "unexpected eof" || CLIENT_PHRASES.iter().any(|phrase| line.contains(phrase))
+}
+
+/// Whether two names may be one image at two registries.
+fn is_same_image(one: &ImageReference, other: &ImageReference) -> bool {
+    let name = |image: &ImageReference| image.repository.as_str().rsplit('/').next().map(str::to_owned);
+    name(one) == name(other) && one.reference == other.reference
+}
+
+/// The last error of a pull in a log. If it names no content, the earlier lines with the image and with a retry are included.
+fn last_failed_pull(text: &str) -> Option<String> {
+    let mut failed = None;
+    let [mut pulling, mut retrying] = ["", ""];
+    // The images of the last error, if it has a request id.
+    let mut with_id: Vec<ImageReference> = Vec::new();
+    for line in text.lines() {
+        let images = last(images_in_line(line).into_iter().filter_map(|name| name.parse::<ImageReference>().ok()));
+        let has_id = request_ids_in(line).next().is_some();
+        let is_error = has_id || (has_symptom(line) && (!images.is_empty() || is_from_client(line)));
+        if !is_error {
+            if !images.is_empty() {
+                [pulling, retrying] = [line, ""];
+            } else if line.contains("Retrying in") {
+                retrying = line;
+            }
+            continue;
+        }
+        // Runners repeat an error without its id, and podman tries other registries.
+        if !has_id && images.iter().any(|image| with_id.iter().any(|other| is_same_image(image, other))) {
+            continue;
+        }
+        let names_content = !images.is_empty() || failed_digests(line).next().is_some();
+        failed = Some(if names_content { ["", "", line] } else { [pulling, retrying, line] });
+        if names_content || has_id {
+            [pulling, retrying] = ["", ""];
+        }
+        with_id = if has_id { images } else { Vec::new() };
+    }
+    failed.map(|lines| lines.join("\n"))
+}
+
 /// The last different items, at most [`CLUES_MAX`].
 fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
     items.fold(Vec::new(), |mut last, item| {
@@ -113,15 +188,19 @@ fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 }
 
 impl Clues {
-    /// Reads a client's output, a pull command, an image or a request id.
+    /// Reads a client's output, a pull command, an image, a digest or a request id.
     pub fn of(text: &str) -> Self {
         let text = text.trim();
         let word = Some(text).filter(|text| !text.contains(char::is_whitespace));
-        let request_ids = marked(text, "(request ").chain(word).filter(|id| is_request_id(id.as_bytes()));
         let in_command = Some(without_command(text)).filter(|_| !text.contains('\n'));
+        let failed = last_failed_pull(text);
+        let text = failed.as_deref().unwrap_or(text);
+        let request_ids = request_ids_in(text).chain(word.filter(|id| is_request_id(id.as_bytes())));
+        let digests = text.lines().flat_map(failed_digests).chain(marked(text, "(digest ")).chain(word);
         let named = marked(text, "(image ").chain(in_command).map(str::to_owned);
         let in_lines = text.lines().filter(|line| !line.contains("(image ")).flat_map(images_in_line);
-        let images = in_lines.chain(named).filter_map(|name| name.parse().ok());
+        let images = in_lines.chain(named).filter(|name| name.parse::<Digest>().is_err());
+        let images = images.filter_map(|name| name.parse().ok());
         // Stories have neither the host nor, for an image that is pulled by digest, always its digest.
         let images = images.map(|image: ImageReference| ImageReference {
             namespace: None,
@@ -137,6 +216,7 @@ impl Clues {
         Self {
             request_ids: last(request_ids.map(str::to_owned)),
             images,
+            digests: last(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms.map(|(symptom, _)| *symptom).collect(),
         }
     }
@@ -150,13 +230,20 @@ impl Clues {
         *self == Self::default()
     }
 
-    pub fn images(&self) -> &[ImageReference] {
-        &self.images
+    /// Whether the text names a request, an image or a digest, and not only a symptom.
+    pub fn is_specific(&self) -> bool {
+        !self.request_ids.is_empty() || self.names_content()
     }
 
-    /// Whether the text names a request or an image, and not only a symptom.
-    pub fn is_specific(&self) -> bool {
-        !self.request_ids.is_empty() || !self.images.is_empty()
+    fn names_content(&self) -> bool {
+        !self.images.is_empty() || !self.digests.is_empty()
+    }
+
+    /// If the clues are specific, each story that they name or fit contains one of these words.
+    pub fn words(&self) -> Vec<String> {
+        let repositories = self.images.iter().map(|image| image.repository.to_string());
+        let digests = self.digests.iter().map(Digest::to_string);
+        self.request_ids.iter().cloned().chain(repositories).chain(digests).collect()
     }
 
     /// The failure of the client's own machine or network, if the text shows one.
@@ -175,7 +262,28 @@ impl Clues {
 
     /// Whether the id outweighs all other clues. A single word may be an image, whatever id a client has chosen.
     pub fn singles_out(&self, story: &Story) -> bool {
-        self.names(story) && self.images.iter().all(|image| image.repository.as_str() != story.request_id)
+        self.names(story) && !self.may_be_image(&story.request_id)
+    }
+
+    fn may_be_image(&self, request_id: &str) -> bool {
+        self.images.iter().any(|image| image.repository.as_str() == request_id)
+    }
+
+    /// Whether a story that fits is of the pull that the text is about. It is not, if the text names another request.
+    pub fn identify(&self, story: &Story) -> bool {
+        self.names(story) || (self.request_ids.iter().all(|id| self.may_be_image(id)) && self.have_content_of(story))
+    }
+
+    /// Digests count only without images: the digest of an image is not that of its layer that failed.
+    fn have_content_of(&self, story: &Story) -> bool {
+        if self.images.is_empty() {
+            return story
+                .reference
+                .as_ref()
+                .and_then(Reference::digest)
+                .is_some_and(|digest| self.digests.contains(digest));
+        }
+        self.images.iter().any(|image| is_of(image, story))
     }
 
     /// Whether the text says that a sign-in was refused.
@@ -183,10 +291,10 @@ impl Clues {
         self.symptoms.contains(&Symptom::Status(401))
     }
 
-    /// Whether a story is of one of the images, and ended as the text says.
+    /// Whether a story is of one of the images or digests, and ended as the text says.
     pub fn fit(&self, story: &Story) -> bool {
         // The story of that request is lost, and others with its symptom would be guesses.
-        if self.images.is_empty() && !self.request_ids.is_empty() {
+        if !self.names_content() && !self.request_ids.is_empty() {
             return false;
         }
         let has = |symptom: &Symptom| match symptom {
@@ -196,7 +304,7 @@ impl Clues {
             Symptom::BrokenLayer => story.has_failed && story.operation == "blob",
             Symptom::OfClient(_) => false,
         };
-        (self.images.is_empty() || self.images.iter().any(|image| is_of(image, story)))
+        (!self.names_content() || self.have_content_of(story))
             && (self.symptoms.is_empty() || self.symptoms.iter().any(has))
     }
 }
@@ -231,105 +339,14 @@ impl fmt::Display for Clues {
             let tag = reference.as_ref().and_then(Reference::tag).map(|tag| format!(":{tag}")).unwrap_or_default();
             write!(f, "(image {path}{repository}{tag}) ")?;
         }
+        for digest in &self.digests {
+            write!(f, "(digest {digest}) ")?;
+        }
         let mut symptoms = SYMPTOMS.iter().filter(|(symptom, _)| self.symptoms.contains(symptom));
         symptoms.try_for_each(|(_, phrases)| write!(f, "{} ", phrases[0]))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::domain::time::Timestamp;
-
-    const PREFIX: &str = "virtual_registries/container/1";
-
-    /// What clients print, and the clues in it. `~` stands for the prefix of registry 1.
-    const TEXTS: [(&str, &str); 15] = [
-        ("Error response from daemon: received unexpected HTTP status: 502 Bad Gateway", "502 bad gateway"),
-        ("received unexpected HTTP status: 504 Gateway Timeout (request 1f)", "(request 1f) 504 gateway timeout"),
-        (
-            "unexpected status from HEAD request to https://cache.example/v2/~/a/b/manifests/2026.12.3: 502 Bad Gateway",
-            "(image ~/a/b:2026.12.3) 502 bad gateway",
-        ),
-        (
-            "Error response from daemon: manifest for 127.0.0.1:8080/~/library/a:x not found: manifest unknown: no upstream of \
-             this registry has manifest library/a:x (request 2e)",
-            "(request 2e) (image ~/library/a:x) manifest unknown",
-        ),
-        (
-            "3: Pulling from ~/library/a\n0a1b2c3d4e5f: Pulling fs layer\n0a1b2c3d4e5f: Retrying in 5 seconds\nunexpected EOF",
-            "(image ~/library/a:3) unexpected eof",
-        ),
-        (
-            r#"failed to fetch oauth token: GET "http://c:8080/jwt/auth?scope=repository%3Alibrary%2Fa%3Apull": 401 Unauthorized"#,
-            "(image library/a) 401 unauthorized",
-        ),
-        (r#"Failed to pull image "golang:1.25" for linux/amd64: i/o timeout"#, "(image golang:1.25)"),
-        (
-            "initializing source docker://c:8080/~/a:1: reading manifest 1 in c:8080/~/a: toomanyrequests",
-            "(image ~/a:1) 429 too many requests",
-        ),
-        ("write /var/lib/docker/tmp/GetImageBlob1: no space left on device", "no space left on device"),
-        ("podman pull --creds me:hunter2 quay.io/a/b:1", "(image a/b:1)"),
-        ("curl -u team/robot:hunter2 https://example.com\nwarning: src/main.rs:10\npostgres: connection refused", ""),
-        ("$ docker pull a/b:1\nError response from daemon: 504 Gateway Time-out", "(image a/b:1) 504 gateway timeout"),
-        (r#"Get "https://c:8080/v2/": x509: certificate signed by unknown authority"#, "/v2/: connection refused"),
-        ("alpine", "(request alpine) (image alpine)"),
-        ("nothing of interest", ""),
-    ];
-
-    #[test]
-    fn the_messages_of_clients_are_reduced_to_their_clues() {
-        for (text, expected) in TEXTS {
-            let clues = Clues::of(&text.replace('~', PREFIX));
-            assert_eq!(clues.to_string().trim(), expected.replace('~', PREFIX), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_story_fits_its_image_and_its_symptom() {
-        let story = Story::sample("1f", Timestamp(0));
-        for (text, fits) in [
-            ("", true),
-            ("alpine", true),
-            ("docker pull alpine:3", true),
-            ("c:8080/~/library/alpine:3: 502 Bad Gateway", true),
-            ("502 Bad Gateway", true),
-            ("alpine:4", false),
-            ("team/alpine:3", false),
-            ("c:8080/virtual_registries/container/2/library/alpine:3", false),
-            ("image library/alpine:3: 504 Gateway Timeout", false),
-            ("image library/alpine:3: unexpected EOF", false),
-            ("image library/alpine:3: /v2/: connection refused", false),
-            ("502 Bad Gateway (request other)", false),
-        ] {
-            assert_eq!(Clues::of(&text.replace('~', PREFIX)).fit(&story), fits, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_client_that_got_an_answer_has_reached_the_gateway() {
-        for (text, cause) in [
-            ("Get c/v2/: connect: connection refused", Some(Cause::ClientConnection)),
-            ("Retrying in 1 second\nGet c/v2/: connect: connection refused", None),
-            ("Retrying in 1 second\nno space left on device", Some(Cause::ClientDiskFull)),
-        ] {
-            assert_eq!(Clues::of(text).cause_at_client(), cause, "{text}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn the_text_form_has_the_same_clues(
-            parts in proptest::collection::vec((0..TEXTS.len(), 0_usize..200, "[ \n]"), 0..8),
-        ) {
-            let part = |(index, length, end): &(usize, usize, String)| {
-                TEXTS[*index].0.replace('~', PREFIX).chars().take(*length).collect::<String>() + end
-            };
-            let clues = Clues::of(&parts.iter().map(part).collect::<String>());
-            prop_assert_eq!(Clues::of(&clues.to_string()), clues);
-        }
-    }
-}
+#[path = "clues_tests.rs"]
+mod tests;

@@ -12,7 +12,7 @@ use super::time::Timestamp;
 
 /// How long a story is kept, unless newer ones need its space.
 pub const STORY_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The space of all stories in the metadata: about 12,000 of them. A search reads them all.
+/// The space of all stories in the metadata: about 12,000 of them. A search reads them all, and decodes few.
 pub const STORIES_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Most stories in the response to a search.
 pub const STORIES_FOUND_MAX: usize = 100;
@@ -204,6 +204,11 @@ impl FoundStories {
         }
         if self.stories.iter().any(|story| clues.singles_out(story)) {
             self.stories.retain(|story| clues.names(story));
+            // Clients can choose their request ids. One without a token must not hide the story of another.
+            let has_token = |story: &Story| !["", ANONYMOUS].contains(&story.account.as_str());
+            let with_token = self.stories.iter().filter(|story| has_token(story));
+            let ids: HashSet<String> = with_token.map(|story| story.request_id.clone()).collect();
+            self.stories.retain(|story| has_token(story) || !ids.contains(&story.request_id));
         }
         self.stories.sort_by_key(|story| Reverse(story.at));
         // A gateway may still have a story that the metadata has just stored.
@@ -214,6 +219,11 @@ impl FoundStories {
                 .retain(|story| seen.insert((story.registry, story.repository.clone(), story.reference.clone())));
         }
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
+    }
+
+    /// Whether the result is full of stories that are newer than `at`.
+    pub fn is_full_after(&self, query: &StoryQuery, at: Timestamp) -> bool {
+        self.stories.len() >= query.limit.min(STORIES_FOUND_MAX) && self.stories.last().is_none_or(|last| last.at > at)
     }
 }
 
@@ -287,6 +297,16 @@ mod tests {
             ["c", "alpine"]
         );
         assert_eq!(found(&query("(request x)"), &stories), [""; 0]);
+    }
+
+    #[test]
+    fn a_client_without_a_token_cannot_replace_a_story_by_using_its_request_id() {
+        let forged = |account: &str| Story { account: account.to_owned(), ..Story::sample("a", Timestamp(1)) };
+        let genuine = Story::sample("a", Timestamp(0));
+        let query = StoryQuery { clues: Clues::of("(request a)"), limit: 1, ..StoryQuery::default() };
+        let mut found = FoundStories::default();
+        found.search(&query, [forged(""), genuine.clone(), forged(ANONYMOUS)]);
+        assert_eq!(found.stories, [genuine]);
     }
 
     #[test]

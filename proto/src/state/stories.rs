@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use memchr::memmem::Finder;
+
 use super::rows::{Rows, RowsError, load, store};
 use super::table::{Table, id_key};
 use super::{ApplyError, Context};
 use crate::domain::outcome::Outcome;
-use crate::domain::story::{FoundStories, STORIES_BYTES_MAX, Story, StoryQuery, StorySpace};
-use crate::domain::time::CLOCK_TOLERANCE;
+use crate::domain::story::{CAUSES_COUNTED_FOR, FoundStories, STORIES_BYTES_MAX, Story, StoryQuery, StorySpace};
+use crate::domain::time::{CLOCK_TOLERANCE, Timestamp};
 use crate::wire::Record;
 
 /// Rows that a search holds in memory.
@@ -88,34 +90,52 @@ fn remove(context: &mut Context<'_>, series: &[u8], key: &[u8], value: &[u8]) ->
 
 pub(super) fn search(rows: &dyn Rows, query: &StoryQuery) -> Result<FoundStories, RowsError> {
     let prefix = query.group.map(|group| id_key(group.0).to_vec()).unwrap_or_default();
-    let mut found = FoundStories::default();
-    let Some(since) = query.last_failures_since else {
-        search_range(rows, query, &prefix, None, &mut found)?;
-        return Ok(found);
-    };
+    let words = query.clues.words().iter().map(|word| Finder::new(word).into_owned()).collect();
+    let mut search = StorySearch { query, words, found: FoundStories::default() };
     for (series, _) in rows.scan(Table::StorySpace, &prefix, None, usize::MAX)? {
         let has_failed = series.last() == Some(&u8::from(true));
-        if has_failed {
-            search_range(rows, query, &series, Some([&series[..], &id_key(since.0)].concat()), &mut found)?;
+        if has_failed || query.last_failures_since.is_none() {
+            search.read_series(rows, &series)?;
         }
     }
-    Ok(found)
+    Ok(search.found)
 }
 
-fn search_range(
-    rows: &dyn Rows,
-    query: &StoryQuery,
-    prefix: &[u8],
-    mut after: Option<Vec<u8>>,
-    found: &mut FoundStories,
-) -> Result<(), RowsError> {
-    loop {
-        let mut chunk = rows.scan(Table::Stories, prefix, after.as_deref(), SEARCHED_AT_ONCE)?;
-        let stories: Result<Vec<_>, _> = chunk.iter().map(|(_, value)| Story::decode(value)).collect();
-        found.search(query, stories.map_err(RowsError::new)?);
-        if chunk.len() < SEARCHED_AT_ONCE {
-            return Ok(());
+struct StorySearch<'a> {
+    query: &'a StoryQuery,
+    /// Those of the clues. An encoded story contains its texts unchanged.
+    words: Vec<Finder<'static>>,
+    found: FoundStories,
+}
+
+impl StorySearch<'_> {
+    fn read_series(&mut self, rows: &dyn Rows, series: &[u8]) -> Result<(), RowsError> {
+        let mut after = self.query.last_failures_since.map(|since| [series, &id_key(since.0)].concat());
+        loop {
+            let mut chunk = rows.scan(Table::Stories, series, after.as_deref(), SEARCHED_AT_ONCE)?;
+            let mut stories = Vec::new();
+            for (key, value) in &chunk {
+                let at = key[series.len()..].first_chunk().ok_or_else(|| RowsError::invalid_key(Table::Stories))?;
+                if self.may_need(Timestamp(u64::from_be_bytes(*at)), value) {
+                    stories.push(Story::decode(value).map_err(RowsError::new)?);
+                }
+            }
+            self.found.search(self.query, stories);
+            if chunk.len() < SEARCHED_AT_ONCE {
+                return Ok(());
+            }
+            after = chunk.pop().map(|(key, _)| key);
         }
-        after = chunk.pop().map(|(key, _)| key);
+    }
+
+    /// Whether a story may change the result. Decoding all of them would take most of the time of a search.
+    fn may_need(&self, at: Timestamp, encoded: &[u8]) -> bool {
+        if self.query.now.since(at) < CAUSES_COUNTED_FOR {
+            return true;
+        }
+        if self.query.clues.is_specific() {
+            return self.words.iter().any(|word| word.find(encoded).is_some());
+        }
+        !self.found.is_full_after(self.query, at)
     }
 }

@@ -1,10 +1,11 @@
 //! The space of stories.
 
+use proptest::prelude::*;
 use roadstead_proto::domain::clues::Clues;
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::query::{Query, QueryResponse};
 use roadstead_proto::domain::registry::GroupId;
-use roadstead_proto::domain::story::{Cause, STORIES_BYTES_MAX, Story, StoryQuery};
+use roadstead_proto::domain::story::{Cause, FoundStories, STORIES_BYTES_MAX, Story, StoryQuery};
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::state::query;
 use roadstead_proto::state::rows::Rows as _;
@@ -66,4 +67,42 @@ fn a_story_from_the_future_gets_the_time_of_the_metadata() {
     let mut world = World::new();
     world.propose(Command::RecordStories(vec![Story::sample("a", Timestamp(u64::MAX))])).unwrap();
     assert!(find(&world, "a").unwrap().at <= world.now);
+}
+
+const HALF_HOUR_MS: u64 = 1_800_000;
+
+fn any_story() -> impl Strategy<Value = Story> {
+    let repository = prop::sample::select(&["library/alpine", "library/node", "team/app"][..]);
+    let cause = prop::sample::select(&[Cause::Rule, Cause::NotFound][..]);
+    (0..10_u64, 1..3_u64, repository, cause, any::<bool>()).prop_map(|(age, group, repository, cause, has_failed)| {
+        Story {
+            group: Some(GroupId(group)),
+            repository: repository.parse().ok(),
+            cause,
+            has_failed,
+            ..Story::sample("", Timestamp(age * HALF_HOUR_MS))
+        }
+    })
+}
+
+proptest! {
+    #[test]
+    fn a_search_finds_the_same_as_reading_all_stories(
+        stories in prop::collection::vec(any_story(), 0..30),
+        text in prop::sample::select(&["", "502 Bad Gateway", "alpine", "team/app:3", "(request id-2)"][..]),
+        limit in 1..6_usize,
+    ) {
+        let mut world = World::new();
+        world.now = Timestamp(10 * HALF_HOUR_MS);
+        let numbered = |(story, number): (Story, u64)| {
+            Story { at: Timestamp(story.at.0 + number), request_id: format!("id-{number}"), ..story }
+        };
+        let stories: Vec<Story> = stories.into_iter().zip(0..).map(numbered).collect();
+        world.propose(Command::RecordStories(stories.clone())).unwrap();
+        let search = StoryQuery { clues: Clues::of(text), now: world.now, limit, ..StoryQuery::default() };
+        let mut expected = FoundStories::default();
+        expected.search(&search, stories);
+        let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
+        prop_assert_eq!(response, QueryResponse::Stories(expected));
+    }
 }

@@ -109,6 +109,7 @@ fn answer(clues: &Clues, found: FoundStories, is_complete: bool, caller: Option<
     let without_cause = "The request may not have reached a gateway, or its story was dropped or is older than 7 days. Try the \
                          name of the image. A maintainer sees the stories of the whole group.";
     stories.retain(|_| at_client.is_none());
+    let is_certain = stories.first().map_or(at_client.is_some() || clues.is_specific(), |story| clues.identify(story));
     let count = |(cause, count): (Cause, story::CauseCount)| CauseCount {
         cause: cause.into(),
         requests: count.requests,
@@ -118,7 +119,7 @@ fn answer(clues: &Clues, found: FoundStories, is_complete: bool, caller: Option<
         cause,
         summary,
         advice: cause.map_or(without_cause, api::Cause::advice).to_owned(),
-        is_certain: is_named || at_client.is_some() || !clues.images().is_empty(),
+        is_certain,
         is_complete,
         stories: stories.into_iter().map(|story| shown(story, caller)).collect(),
         last_hour: causes.into_iter().map(count).collect(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Method;
 use roadstead_gateway::telemetry::Telemetry;
 use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use roadstead_proto::domain::command::{Command, PutToken};
 use roadstead_proto::domain::principal::{Role, TokenHash};
 use roadstead_proto::domain::registry::GroupId;
@@ -81,6 +81,7 @@ async fn each_answer_of_an_upstream_has_its_cause() {
         (Fault::status(429, "TOOMANYREQUESTS"), "rate_limit"),
         (Fault::status(451, "DENIED"), "upstream_refusal"),
         (Fault::status(404, "MANIFEST_UNKNOWN"), "not_found"),
+        (Fault::new(Effect::Corrupt { at: 5 }), "damaged_content"),
     ] {
         let (office, _) = with_image().await;
         office.world.upstream().set_faults([fault.on_manifests()]);
@@ -126,6 +127,50 @@ async fn a_damaged_layer_is_found_by_what_docker_prints() {
     assert!(response.status() == 502 || read(response).await.is_err());
     let story = office.reader().story("1: Pulling from virtual_registries/container/1/a\nunexpected EOF").await;
     assert_eq!((&story["cause"], &story["failed"]), (&"damaged_content".into(), &true.into()));
+}
+
+#[tokio::test]
+async fn a_layer_is_found_by_the_digest_that_skopeo_prints() {
+    let (office, image) = with_image().await;
+    let layer = image.layers()[0].digest();
+    office.world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    office.world.get(&blob("a", layer)).await;
+    let newer = office.world.get(&manifest("newer", "1")).await;
+    office.reader().story(id(&newer)).await;
+    let why = office
+        .reader()
+        .why(&format!("reading blob {layer}: invalid status code from registry 502 (Bad Gateway)"))
+        .await;
+    assert_eq!((&why["stories"][0]["operation"], &why["is_certain"]), (&"blob".into(), &true.into()));
+}
+
+/// After the first request, the gateway sends the password without waiting for a challenge.
+async fn with_password() -> ManagementWorld {
+    let config = Config { auth: Auth::Basic(Credentials::new("robot", "hunter2")), ..Config::default() };
+    let credentials = Some(World::credentials("robot", "hunter2"));
+    let world = World::with(vec![config], |settings| settings[0].credentials = credentials).await;
+    assert_eq!(world.get(&manifest("first", "1")).await.status, 404);
+    ManagementWorld::over(world).await
+}
+
+#[tokio::test]
+async fn a_story_distinguishes_denied_access_from_a_missing_tag() {
+    let office = with_password().await;
+    office.world.upstream().set_faults([Fault::status(403, "DENIED").on_manifests()]);
+    let story = office.reader().story(id(&office.world.get(&manifest("a", "1")).await)).await;
+    assert!(texts(&story).iter().any(|text| text.contains("denies access")), "{story}");
+}
+
+#[tokio::test]
+async fn credentials_that_an_upstream_repeats_reach_neither_the_client_nor_the_story() {
+    for secret in ["hunter2", "cm9ib3Q6aHVudGVyMg==", "cm9ib3Q6aHVudGVyMg%3D%3D"] {
+        let office = with_password().await;
+        office.world.upstream().set_faults([Fault::bare_status(451, &format!("blocked for {secret}")).on_manifests()]);
+        let answer = office.world.get(&manifest("a", "1")).await;
+        let story = office.admin().story(id(&answer)).await;
+        assert_eq!(story["cause"], "upstream_refusal");
+        assert!(!answer.message().contains(secret) && !story.to_string().contains(secret), "{story}");
+    }
 }
 
 #[tokio::test]

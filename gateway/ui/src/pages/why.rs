@@ -93,9 +93,7 @@ impl<'a> WhyPage<'a> {
         }
         self.doubt = match (why.is_complete, why.is_certain || !self.form.values.has("text")) {
             (false, _) => Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing."),
-            (_, false) => Some(
-                "The text names no image and no request. This is the newest failure that fits, and may not be yours.",
-            ),
+            (_, false) => Some("This is the newest failure that fits the text. It may not be yours."),
             _ => None,
         };
         // Stories name an upstream only in their sentences.
