@@ -63,16 +63,7 @@ tests:
   - name: RoadsteadPullsFail
     interval: 1m
     input_series:
-      - { series: 'roadstead_pulls_total{status="200"}', values: 0+90x60 }
-      - { series: 'roadstead_pulls_total{status="502"}', values: 0+10x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 15m
-        exp_samples: [{ labels: '{alertname="RoadsteadPullsFail", severity="critical"}', value: 1 }]
-
-  - name: RoadsteadPullsFail also counts bodies that break off
-    interval: 1m
-    input_series:
+      # Neither kind of failure is enough by itself.
       - { series: 'roadstead_pulls_total{status="200"}', values: 0+97x60 }
       - { series: 'roadstead_pulls_total{status="502"}', values: 0+3x60 }
       - { series: roadstead_pull_bodies_broken_total, values: 0+3x60 }
@@ -199,6 +190,7 @@ tests:
       - { series: 'roadstead_pulls_total{status="200"}', values: 0+96x60 }
       - { series: 'roadstead_pulls_total{status="502"}', values: 0+4x60 }
       - { series: 'roadstead_pulls_total{status="404"}', values: 0+20x60 }
+      - { series: roadstead_pull_bodies_broken_total, values: 0+1x60 }
       - { series: 'roadstead_upstream_breaker{group="a", upstream="hub", circuit="blobs"}', values: 0x9 2x5 0x50 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="5"}', values: 0+6x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="10"}', values: 0+10x60 }
