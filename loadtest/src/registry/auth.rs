@@ -4,6 +4,7 @@ use http::header::{HOST, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
 
 use super::answer::Answer;
+use super::route::Route;
 use super::token::{IssuedTokens, TokenStatus};
 use super::{Auth, TokenAuth};
 use crate::registry::caller::{Caller, after_scheme, basic};
@@ -14,14 +15,18 @@ pub(super) fn authenticate(
     tokens: &IssuedTokens,
     headers: &HeaderMap,
     scheme: &str,
-    repository: Option<&str>,
+    route: &Route,
 ) -> Result<Caller, Box<Answer>> {
     match auth {
         Auth::None => Ok(Caller::Anonymous),
         Auth::Basic(expected) if basic(headers).as_ref() == Some(expected) => Ok(Caller::SignedIn),
         Auth::Basic(_) => Err(Box::new(unauthorized("Basic realm=\"synthetic\""))),
         Auth::Token(auth) => {
-            let error = match bearer(headers).map(|token| tokens.verify(token, repository)) {
+            let action = if matches!(route, Route::Tags { .. }) { &auth.list_action } else { "pull" };
+            let access = route.repository().map(|name| format!("{name}:{action}"));
+            let access = access.as_deref();
+            let error = match bearer(headers).map(|token| tokens.verify(token, access)) {
+                _ if auth.refuses_blob_head && matches!(route, Route::Blob { head: true, .. }) => None,
                 Some(TokenStatus::Valid(caller)) => return Ok(caller),
                 Some(TokenStatus::Insufficient) => Some("insufficient_scope"),
                 Some(TokenStatus::Foreign) => match auth.foreign_token {
@@ -31,7 +36,7 @@ pub(super) fn authenticate(
                 Some(TokenStatus::Expired) => Some("invalid_token"),
                 None => None,
             };
-            Err(Box::new(unauthorized(&challenge(auth, headers, scheme, repository, error))))
+            Err(Box::new(unauthorized(&challenge(auth, headers, scheme, access, error))))
         }
     }
 }
@@ -45,13 +50,7 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     after_scheme(headers, "bearer")
 }
 
-fn challenge(
-    auth: &TokenAuth,
-    headers: &HeaderMap,
-    scheme: &str,
-    repository: Option<&str>,
-    error: Option<&str>,
-) -> String {
+fn challenge(auth: &TokenAuth, headers: &HeaderMap, scheme: &str, access: Option<&str>, error: Option<&str>) -> String {
     let host = host(headers);
     let realm_host = auth.realm_host.as_ref().map(|name| match host.rsplit_once(':') {
         Some((_, port)) => format!("{name}:{port}"),
@@ -60,7 +59,7 @@ fn challenge(
     let host = realm_host.as_deref().unwrap_or(host);
     let path = &auth.realm;
     let mut challenge = format!("Bearer realm=\"{scheme}://{host}{path}\",service=\"{}\"", auth.service);
-    let scope = auth.challenge_scope.clone().or_else(|| repository.map(|name| format!("repository:{name}:pull")));
+    let scope = auth.challenge_scope.clone().or_else(|| access.map(|access| format!("repository:{access}")));
     for (name, value) in [("scope", scope.as_deref()), ("error", error)] {
         if let Some(value) = value {
             challenge.push_str(&format!(",{name}=\"{value}\""));

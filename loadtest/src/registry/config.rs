@@ -120,6 +120,10 @@ pub struct TokenAuth {
     pub foreign_token: Option<u16>,
     /// The status with which the token endpoint refuses `POST`. `None` accepts the form.
     pub post: Option<u16>,
+    /// The action that a token needs to list tags.
+    pub list_action: String,
+    /// Whether `HEAD` of a blob gets the challenge, whatever its token is.
+    pub refuses_blob_head: bool,
 }
 
 impl Default for TokenAuth {
@@ -138,6 +142,8 @@ impl Default for TokenAuth {
             missing_is_private: false,
             foreign_token: None,
             post: Some(405),
+            list_action: "pull".into(),
+            refuses_blob_head: false,
         }
     }
 }

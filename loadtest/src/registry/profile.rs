@@ -111,7 +111,11 @@ impl Profile {
                     ..token
                 }),
                 redirect,
-                quirks: vec![Fault::new(Effect::StrictAccept).on_manifests()],
+                quirks: vec![
+                    Fault::new(Effect::StrictAccept).on_manifests(),
+                    Fault::new(Effect::RedirectTo { location: "{cdn}/-/packages".into(), status: 303 })
+                        .on(Kind::Referrers),
+                ],
                 ..plain
             },
             Profile::EcrPublic => Config {
@@ -119,9 +123,11 @@ impl Profile {
                     realm: "/token/".into(),
                     service: "public.ecr.aws".into(),
                     field: TokenField::Token,
+                    challenge_scope: Some("aws".into()),
+                    refuses_blob_head: true,
                     ..token
                 }),
-                redirect: Some(Redirect { heads: true, ..Redirect::default() }),
+                redirect,
                 rates: vec![RateLimit::per_second(1, 10)],
                 quirks: vec![Fault::new(Effect::OmitEtag).on_manifests()],
                 ..plain
@@ -134,6 +140,7 @@ impl Profile {
                     expires_in: None,
                     field: TokenField::AccessToken,
                     post: Some(400),
+                    list_action: "metadata_read".into(),
                     ..token
                 }),
                 redirect,

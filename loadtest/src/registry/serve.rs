@@ -143,7 +143,7 @@ impl Server {
                 token::answer(auth, &self.tokens, request, &|name| self.exists(name))
             }
             (Route::Token, _) => Answer::text(StatusCode::NOT_FOUND, "not found"),
-            _ => match auth::authenticate(auth, &self.tokens, &head.headers, self.scheme, route.repository()) {
+            _ => match auth::authenticate(auth, &self.tokens, &head.headers, self.scheme, route) {
                 Ok(caller) => self.answer_authorized(route, head, plan, caller),
                 Err(refusal) => *refusal,
             },
@@ -172,6 +172,9 @@ impl Server {
                 Located::Redirected(other) => {
                     let path = head.uri.path().replacen(&format!("/v2/{name}/"), &format!("/v2/{other}/"), 1);
                     Answer::empty(StatusCode::MOVED_PERMANENTLY).with(LOCATION, &path)
+                }
+                Located::Missing if !name.contains('/') => {
+                    Answer::error(StatusCode::BAD_REQUEST, "BAD_REQUEST", &format!("invalid repository name: {name}"))
                 }
                 Located::Missing => unknown(),
             };

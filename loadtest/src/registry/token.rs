@@ -34,7 +34,8 @@ const TOKEN_PREFIX: &str = "synthetic.";
 #[derive(Debug)]
 struct IssuedToken {
     caller: Caller,
-    repositories: BTreeSet<String>,
+    /// Each as `repository:action`.
+    access: BTreeSet<String>,
     expires: Instant,
 }
 
@@ -50,22 +51,22 @@ impl IssuedTokens {
         self.issued.lock().expect("the lock is not poisoned").clear();
     }
 
-    pub(super) fn verify(&self, token: &str, repository: Option<&str>) -> TokenStatus {
+    pub(super) fn verify(&self, token: &str, access: Option<&str>) -> TokenStatus {
         match self.issued.lock().expect("the lock is not poisoned").get(token) {
             None if token.starts_with(TOKEN_PREFIX) => TokenStatus::Expired,
             None => TokenStatus::Foreign,
             Some(issued) if issued.expires <= Instant::now() => TokenStatus::Expired,
-            Some(issued) if repository.is_none_or(|name| issued.repositories.contains(name)) => {
+            Some(issued) if access.is_none_or(|access| issued.access.contains(access)) => {
                 TokenStatus::Valid(issued.caller)
             }
             Some(_) => TokenStatus::Insufficient,
         }
     }
 
-    fn issue(&self, caller: Caller, repositories: BTreeSet<String>, lifetime: Duration) -> String {
+    fn issue(&self, caller: Caller, access: BTreeSet<String>, lifetime: Duration) -> String {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let token = format!("{TOKEN_PREFIX}{number}.{:016x}", mix(number.wrapping_add(1)));
-        let issued = IssuedToken { caller, repositories, expires: Instant::now() + lifetime };
+        let issued = IssuedToken { caller, access, expires: Instant::now() + lifetime };
         self.issued.lock().expect("the lock is not poisoned").insert(token.clone(), issued);
         token
     }
@@ -106,12 +107,10 @@ impl TokenParams {
         self.scopes.join(" ")
     }
 
-    /// The repositories for which the request asks for pull access.
-    fn repositories(&self) -> impl Iterator<Item = &str> {
-        self.scopes.iter().filter_map(|scope| {
-            let (name, actions) = scope.strip_prefix("repository:")?.rsplit_once(':')?;
-            actions.split(',').any(|action| action == "pull").then_some(name)
-        })
+    /// The repositories that the request asks for, each with an action.
+    fn access(&self) -> impl Iterator<Item = (&str, &str)> {
+        let scopes = self.scopes.iter().filter_map(|scope| scope.strip_prefix("repository:")?.rsplit_once(':'));
+        scopes.flat_map(|(name, actions)| actions.split(',').map(move |action| (name, action)))
     }
 }
 
@@ -142,11 +141,11 @@ pub(super) fn answer(
     if !is_user && (credentials.is_some() || !auth.anonymous) {
         return Answer::refused(401);
     }
-    let is_allowed = |name: &&str| {
+    let is_allowed = |(name, _): &(&str, &str)| {
         let is_hidden = auth.missing_is_private && !exists(name);
         !is_hidden && (is_user || !auth.private.contains(*name))
     };
-    let (granted, refused): (BTreeSet<&str>, BTreeSet<&str>) = params.repositories().partition(is_allowed);
+    let (granted, refused): (Vec<_>, Vec<_>) = params.access().partition(is_allowed);
     match auth.refusal {
         TokenRefusal::Unauthorized if !refused.is_empty() => return Answer::refused(401),
         TokenRefusal::Forbidden if !refused.is_empty() => return Answer::refused(403),
@@ -154,7 +153,11 @@ pub(super) fn answer(
     }
     let lifetime = Duration::from_secs(auth.expires_in.unwrap_or(DEFAULT_LIFETIME));
     let caller = if is_user { Caller::SignedIn } else { Caller::Anonymous };
-    let token = issued_tokens.issue(caller, granted.into_iter().map(str::to_owned).collect(), lifetime);
+    let token = issued_tokens.issue(
+        caller,
+        granted.iter().map(|(name, action)| format!("{name}:{action}")).collect(),
+        lifetime,
+    );
     let mut body = json!({});
     // The answer to a form only has `access_token`.
     if auth.field != TokenField::AccessToken && !post {
@@ -179,7 +182,7 @@ mod tests {
             "service=s&scope=repository%3Aa%2Fb%3Apull&scope=repository:c:pull,push+repository:d:push",
         );
         assert_eq!(params.service.as_deref(), Some("s"));
-        assert_eq!(params.repositories().collect::<Vec<_>>(), ["a/b", "c"]);
+        assert_eq!(params.access().collect::<Vec<_>>(), [("a/b", "pull"), ("c", "pull"), ("c", "push"), ("d", "push")]);
         assert_eq!(params.key(), "repository:a/b:pull repository:c:pull,push repository:d:push");
     }
 

@@ -111,6 +111,22 @@ async fn some_registries_require_credentials() {
 }
 
 #[tokio::test]
+async fn a_token_that_pulls_does_not_allow_everything() {
+    let tags = format!("/v2/{REPOSITORY}/tags/list");
+    for (profile, method, scope) in [
+        (Profile::EcrPublic, Method::HEAD, "aws"),
+        (Profile::Acr, Method::GET, "repository:library/demo:metadata_read"),
+    ] {
+        let world = world(profile).await;
+        let (_, token) = world.signed_in(REPOSITORY, USER).await;
+        let path = if method == Method::HEAD { world.layer_path() } else { tags.clone() };
+        let refused = world.with_token(method, &path, &token).send().await.unwrap();
+        assert_eq!(refused.status(), 401, "{profile}");
+        assert!(header(&refused, "www-authenticate").unwrap().contains(&format!("scope=\"{scope}\"")), "{profile}");
+    }
+}
+
+#[tokio::test]
 async fn most_registries_redirect_blobs() {
     for (profile, status, head) in [
         (Profile::DockerHub, 307, 200),
@@ -118,7 +134,7 @@ async fn most_registries_redirect_blobs() {
         (Profile::Mcr, 307, 200),
         (Profile::Quay, 302, 200),
         (Profile::Ghcr, 307, 200),
-        (Profile::EcrPublic, 307, 307),
+        (Profile::EcrPublic, 307, 200),
         (Profile::Acr, 307, 200),
         (Profile::Plain, 200, 200),
     ] {
