@@ -1,7 +1,7 @@
 //! Content access: how an (upstream, repository) may use bytes that another one delivered.
 //!
 //! Two conditions have to hold. The upstream could download the bytes itself, because it has the same address and
-//! account and its rules allow the other repository. And a HEAD request shows that this repository has the blob too.
+//! account and its rules allow the other repository. And a probe shows that this repository has the blob too.
 //! The request alone proves nothing: the server of a repository could confirm every digest. In all
 //! other cases the bytes come from the upstream itself.
 
@@ -17,17 +17,15 @@ use roadstead_proto::domain::registry::RegionId;
 use roadstead_proto::meta::MetaStore;
 use tracing::debug;
 
-use super::error::{FetchError, upstream_fault};
 use super::fill::{AdmittedReader, Fill, StorageResult};
 use super::target::BlobTarget;
 use crate::concurrency::Requesters;
-use crate::meta::snapshot::UpstreamView;
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 use crate::stored_objects::StoredObjects;
 use crate::upstream::UpstreamClient;
 use crate::upstream::blob_requests;
 use crate::upstream::deadline::Deadline;
-use crate::upstream::error::{UpstreamAnswer, UpstreamFault};
+use crate::upstream::error::UpstreamAnswer;
 
 /// Checks and records content access.
 pub(super) struct ContentAccessChecker {
@@ -42,56 +40,45 @@ pub(super) struct ContentAccessChecker {
 }
 
 impl ContentAccessChecker {
-    /// Obtains access to stored bytes of the same registry by a HEAD request. `Here(None)` if the bytes turn out not to
-    /// be usable.
+    /// Obtains access to stored bytes of the same registry. `Here(None)` if they cannot be used, so that the blob is downloaded.
     pub(super) async fn obtain(
         &self,
         target: &BlobTarget,
         looked_up: &DigestLookup,
-    ) -> Result<UpstreamAnswer<Option<AccessibleContent>>, FetchError> {
-        if let UpstreamAnswer::NotHere(not_here) = self.prove(target, looked_up.stored_size).await? {
-            return Ok(UpstreamAnswer::NotHere(not_here));
-        }
-        let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
-        Ok(UpstreamAnswer::Here(self.record(&reader).await))
+    ) -> UpstreamAnswer<Option<AccessibleContent>> {
+        let answer = self.confirms(target, looked_up.stored_size).await;
+        let UpstreamAnswer::Here(true) = answer else { return answer.map(|_| None) };
+        UpstreamAnswer::Here(self.record(&AdmittedReader { target: target.clone(), began: looked_up.revision }).await)
     }
 
-    /// Proves that the upstream has the target, as a blob of `size` bytes if that is known.
-    pub(super) async fn prove(&self, target: &BlobTarget, size: Option<u64>) -> Result<UpstreamAnswer<()>, FetchError> {
-        match self.request(target).await? {
-            UpstreamAnswer::Here(proof) => proof.check(&target.view, size).map(UpstreamAnswer::Here),
-            UpstreamAnswer::NotHere(not_here) => Ok(UpstreamAnswer::NotHere(not_here)),
-        }
+    /// Whether the upstream confirms that it has the target as a blob of `size` bytes. If not, the blob has to be downloaded.
+    pub(super) async fn confirms(&self, target: &BlobTarget, size: Option<u64>) -> UpstreamAnswer<bool> {
+        self.probe(target, size).await.map(|confirmed| size.is_some() && confirmed == size)
     }
 
-    /// Lets another (upstream, repository) read a running fill, if its own HEAD request finds the blob.
+    /// Lets another (upstream, repository) read a running fill, if its upstream confirms the blob. Returns whether it may.
     pub(super) async fn admit(
         &self,
         target: &BlobTarget,
         looked_up: &DigestLookup,
         fill: &Fill,
-    ) -> Result<UpstreamAnswer<()>, FetchError> {
+    ) -> UpstreamAnswer<bool> {
         if fill.admits(target.view.upstream.id, &target.repository) {
-            return Ok(UpstreamAnswer::Here(()));
+            return UpstreamAnswer::Here(true);
         }
-        match self.request(target).await? {
-            UpstreamAnswer::Here(proof) => {
-                if proof.by_redirect && fill.size().is_none() {
-                    // The size to compare with is known only when the fill's own upstream has answered.
-                    drop(tokio::time::timeout(self.answer_timeout, fill.answered()).await);
-                }
-                // A failed fill has no bytes to give access to.
-                if !fill.has_no_bytes() {
-                    proof.check(&target.view, fill.size())?;
-                }
-            }
-            UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+        let answer = self.probe(target, fill.size()).await;
+        let UpstreamAnswer::Here(Some(confirmed)) = answer else { return answer.map(|_| false) };
+        if fill.size().is_none() {
+            // The size to compare with is known only when the fill's own upstream has answered.
+            drop(tokio::time::timeout(self.answer_timeout, fill.answered()).await);
         }
+        // A failed fill has no bytes to give access to.
+        let is_admitted = fill.has_no_bytes() || fill.size() == Some(confirmed);
         let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
-        if fill.admit(reader.clone()) {
+        if is_admitted && fill.admit(reader.clone()) {
             self.record(&reader).await;
         }
-        Ok(UpstreamAnswer::Here(()))
+        UpstreamAnswer::Here(is_admitted)
     }
 
     /// Notes that the blob of a fill is stored, and recorded or queued to be recorded.
@@ -137,43 +124,9 @@ impl ContentAccessChecker {
         self.metadata.look_up_at(view, repository, digest, Consistency::Linearizable).await.ok().flatten()
     }
 
-    /// Asks the upstream whether the repository has the blob.
-    async fn request(&self, target: &BlobTarget) -> Result<UpstreamAnswer<UpstreamProof>, FetchError> {
+    async fn probe(&self, target: &BlobTarget, size: Option<u64>) -> UpstreamAnswer<Option<u64>> {
         let BlobTarget { view, repository, digest, requester, .. } = target;
-        let deadline = &Deadline::of(&Requesters::new(requester.clone()), self.answer_timeout);
-        let (answer, by_redirect) = match blob_requests::head(&self.client, view, repository, digest, deadline).await {
-            Ok(UpstreamAnswer::Here(None)) => {
-                (blob_requests::size(&self.client, view, repository, digest, deadline).await, true)
-            }
-            answer => (answer, false),
-        };
-        match answer.map_err(|fault| upstream_fault(view, fault))? {
-            UpstreamAnswer::Here(size) => Ok(UpstreamAnswer::Here(UpstreamProof { size, by_redirect })),
-            UpstreamAnswer::NotHere(not_here) => Ok(UpstreamAnswer::NotHere(not_here)),
-        }
-    }
-}
-
-/// An upstream's confirmation that it has a blob.
-///
-/// A redirect alone is no proof: registries also redirect names that they do not know, and authentication proxies
-/// redirect every request to a login page. The gateway therefore requests one byte from the redirect target, whose size
-/// must equal that of the blob.
-struct UpstreamProof {
-    size: Option<u64>,
-    by_redirect: bool,
-}
-
-impl UpstreamProof {
-    /// Compares the confirmed blob with the bytes that it gives access to.
-    fn check(&self, view: &UpstreamView, size: Option<u64>) -> Result<(), FetchError> {
-        match (self.size, size) {
-            (Some(confirmed), Some(size)) if confirmed == size => Ok(()),
-            (_, None) | (None, _) if !self.by_redirect => Ok(()),
-            _ => {
-                let fault = UpstreamFault::BadAnswer("says that it has a blob, and shows something else".to_owned());
-                Err(upstream_fault(view, fault))
-            }
-        }
+        let deadline = Deadline::of(&Requesters::new(requester.clone()), self.answer_timeout);
+        blob_requests::probe(&self.client, view, repository, digest, size, &deadline).await
     }
 }

@@ -37,7 +37,7 @@ use crate::policy::{OngoingPermit, Permit};
 use crate::upstream::UpstreamClient;
 use crate::upstream::blob_requests;
 use crate::upstream::deadline::Deadline;
-use crate::upstream::error::{UpstreamAnswer, UpstreamFault};
+use crate::upstream::error::UpstreamAnswer;
 
 /// How often a request looks for another fill after a shared one has failed.
 const JOIN_ATTEMPTS: usize = 3;
@@ -164,7 +164,7 @@ impl Blobs {
     ) -> Result<UpstreamAnswer<BlobSource>, FetchError> {
         let view = &target.view;
         if looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id) {
-            match self.access.obtain(target, looked_up).await? {
+            match self.access.obtain(target, looked_up).await {
                 UpstreamAnswer::Here(content) => {
                     if let Some(source) = content.and_then(|content| BlobSource::stored(&self.objects, view, &content))
                     {
@@ -175,12 +175,19 @@ impl Blobs {
                 UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
             }
         }
+        let mut is_separate = needs_download;
         for _ in 0..JOIN_ATTEMPTS {
             let mut others = OtherDownloads::replacing(looked_up.unreadable);
-            others.is_separate = needs_download;
+            others.is_separate = is_separate;
             let joined = self.fills.join_or_start(target, FillPriority::client(), others, has_copy)?;
-            if let UpstreamAnswer::NotHere(not_here) = self.access.admit(target, looked_up, &joined.fill).await? {
-                return Ok(UpstreamAnswer::NotHere(not_here));
+            match self.access.admit(target, looked_up, &joined.fill).await {
+                UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+                UpstreamAnswer::Here(true) => {}
+                UpstreamAnswer::Here(false) => {
+                    self.fills.remove(&joined.fill);
+                    is_separate = true;
+                    continue;
+                }
             }
             let JoinedFill { fill, reader, is_first } = joined;
             // An unbacked spool may have dropped its beginning by now. This client then needs a fill of its own.
@@ -206,7 +213,7 @@ impl Blobs {
         Err(FetchError::Abandoned)
     }
 
-    /// The size of a digest without a download: from the cache, from a manifest's descriptor, or by a HEAD request.
+    /// The size of a digest without a download: from the cache, or from the upstream that a GET would ask.
     pub async fn size(&self, permit: &Permit, digest: &Digest) -> Result<(Option<u64>, CacheStatus), FetchError> {
         let registry = permit.registry();
         let repository = permit.repository();
@@ -223,21 +230,22 @@ impl Blobs {
         let views = candidates.in_order();
         let size = ask_in_order(NamedBy::Digest, &views, |_, view| async move {
             let target = candidates.target(view);
-            match (self.metadata.failures.get(view, &target.request_key()), target.size) {
-                // HEAD must not report a blob that a GET has just failed to find.
-                (Some(Ok(miss)), _) => Ok(UpstreamAnswer::NotHere(miss)),
-                (_, Some(size)) => Ok(UpstreamAnswer::Here(Some(size))),
-                (_, None) => self.request_size(&target).await.map_err(|fault| upstream_fault(view, fault)),
+            let failures = &self.metadata.failures;
+            if candidates.has_copy(view) {
+                return Ok(UpstreamAnswer::Here(target.size));
             }
+            if let Some(Ok(miss)) = failures.get(view, &target.request_key()) {
+                return Ok(UpstreamAnswer::NotHere(miss));
+            }
+            let deadline = Deadline::of(&Requesters::new(permit.requester()), self.timeouts.answer);
+            let answer =
+                blob_requests::size_for_client(&self.client, view, repository, digest, target.size, &deadline).await;
+            if let Ok(UpstreamAnswer::NotHere(miss)) = answer {
+                failures.insert(view, target.request_key(), Ok(miss));
+            }
+            answer.map_err(|fault| upstream_fault(view, fault))
         });
         Ok((size.await?, CacheStatus::Miss))
-    }
-
-    /// Asks an upstream for the size of a blob.
-    async fn request_size(&self, target: &BlobTarget) -> Result<UpstreamAnswer<Option<u64>>, UpstreamFault> {
-        let BlobTarget { view, repository, digest, requester, .. } = target;
-        let deadline = Deadline::of(&Requesters::new(requester.clone()), self.timeouts.answer);
-        blob_requests::size_for_client(&self.client, view, repository, digest, &deadline).await
     }
 
     /// Opens the bytes of `ranges` for a client, one range after the other. Stored bytes are returned once the first of them have

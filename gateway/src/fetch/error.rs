@@ -119,6 +119,16 @@ impl FetchError {
         }
     }
 
+    /// Whether a later attempt may well succeed. Otherwise the upstream has given its usual answer, however odd.
+    pub(crate) fn is_temporary(&self) -> bool {
+        match self {
+            Self::Upstream { fault: UpstreamFault::Status { status, .. }, .. } => matches!(status.as_u16(), 502..=504),
+            Self::Upstream { fault, .. } => fault.may_be_local() || !fault.applies_to_others(),
+            Self::NotFound | Self::Withdrawn { .. } => false,
+            Self::Unconfirmed { .. } | Self::Fill(_) | Self::Elsewhere | Self::Abandoned => true,
+        }
+    }
+
     /// Whether other requests for the same content would get the same answer now.
     pub(crate) fn applies_to_others(&self) -> bool {
         !matches!(self, Self::Upstream { fault, .. } if !fault.applies_to_others())

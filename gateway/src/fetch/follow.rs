@@ -17,7 +17,6 @@ use tracing::{debug, info};
 
 use super::access::ContentAccessChecker;
 use super::coordinator::{Coordinator, HAND_OVER_PAUSE, OtherDownloads, PeerDownload};
-use super::error::FetchError;
 use super::fill::error::FillError;
 use super::fill::intake::Intake;
 use super::fill::{AdmittedReader, Fill, FillState, StorageResult};
@@ -109,15 +108,22 @@ impl Follower {
                     if !is_leased && began.is_some_and(|began| began.0 < target.view.upstream.epoch.0) {
                         return Err(FollowError::HandedOver);
                     }
-                    if !self.may_read(target, &who) {
-                        others.is_separate = true;
-                        return Err(FollowError::HandedOver);
+                    match self.may_read(target, &who, size, intake.is_open()).await {
+                        UpstreamAnswer::Here(true) => {}
+                        UpstreamAnswer::Here(false) => {
+                            others.is_separate = true;
+                            return Err(FollowError::HandedOver);
+                        }
+                        UpstreamAnswer::NotHere(not_here) => {
+                            fill.enter(FillState::NotHere(not_here));
+                            return Ok(());
+                        }
                     }
                     if let Some(began) = began {
                         fill.began_at(began);
                     }
                     others.reached();
-                    if self.opened(fill, size, &who, intake).await.is_break() {
+                    if opened(fill, size, intake).is_break() {
                         return Ok(());
                     }
                     downloads_for = Some(who);
@@ -170,10 +176,21 @@ impl Follower {
         Ok(())
     }
 
-    /// Whether a repository may read what a peer downloads for another one.
-    fn may_read(&self, target: &BlobTarget, (upstream, repository): &UpstreamRepository) -> bool {
+    /// Whether a repository may read what a peer downloads. For another repository, its own upstream has to confirm the blob,
+    /// unless the download has begun with that confirmation.
+    async fn may_read(
+        &self,
+        target: &BlobTarget,
+        (upstream, repository): &UpstreamRepository,
+        size: Option<u64>,
+        is_begun: bool,
+    ) -> UpstreamAnswer<bool> {
+        if target.is_of(*upstream, repository) {
+            return UpstreamAnswer::Here(true);
+        }
         let view = self.coordinator.snapshots.current().upstream(*upstream);
-        target.is_of(*upstream, repository) || view.is_some_and(|view| target.may_share(&view, repository))
+        let may_share = view.is_some_and(|view| target.may_share(&view, repository));
+        if may_share && !is_begun { self.access.confirms(target, size).await } else { UpstreamAnswer::Here(may_share) }
     }
 
     /// The next event. Before it waits, local clients get what has arrived. `None` if the process is draining and only the storage
@@ -191,47 +208,6 @@ impl Follower {
             event = events.next() => event.map(Some),
             () = self.draining.cancelled(), if intake.is_verified() => Ok(None),
         }
-    }
-
-    /// Handles the answer of the peer's upstream. If the peer asked for another repository, this one first proves its
-    /// own access. `Break` if the fill has ended.
-    async fn opened(
-        &self,
-        fill: &Fill,
-        size: Option<u64>,
-        (upstream, repository): &UpstreamRepository,
-        intake: &mut Intake<'_>,
-    ) -> ControlFlow<()> {
-        if intake.is_open() {
-            if let (Some(before), Some(now)) = (intake.size(), size)
-                && before != now
-            {
-                fill.fail(FillError::SizeChanged { before, now });
-                return ControlFlow::Break(());
-            }
-            return ControlFlow::Continue(());
-        }
-        if !fill.target().is_of(*upstream, repository) {
-            match self.access.prove(fill.target(), size).await {
-                Ok(UpstreamAnswer::Here(())) => {}
-                Ok(UpstreamAnswer::NotHere(not_here)) => {
-                    fill.enter(FillState::NotHere(not_here));
-                    return ControlFlow::Break(());
-                }
-                Err(FetchError::Upstream { upstream, fault }) => {
-                    fill.fail(FillError::Upstream { upstream, fault });
-                    return ControlFlow::Break(());
-                }
-                Err(_) => {
-                    fill.fail(FillError::Abandoned);
-                    return ControlFlow::Break(());
-                }
-            }
-        }
-        fill.enter(FillState::Receiving { size });
-        // No staged file: the leader stores the blob.
-        intake.open(size, None);
-        ControlFlow::Continue(())
     }
 
     /// Handles the storage result of the peer.
@@ -255,6 +231,21 @@ impl Follower {
             self.access.record_readers(fill).await;
         }
     }
+}
+
+/// Handles the answer of the peer's upstream. `Break` if the fill has ended.
+fn opened(fill: &Fill, size: Option<u64>, intake: &mut Intake<'_>) -> ControlFlow<()> {
+    if !intake.is_open() {
+        fill.enter(FillState::Receiving { size });
+        // No staged file: the leader stores the blob.
+        intake.open(size, None);
+    } else if let (Some(before), Some(now)) = (intake.size(), size)
+        && before != now
+    {
+        fill.fail(FillError::SizeChanged { before, now });
+        return ControlFlow::Break(());
+    }
+    ControlFlow::Continue(())
 }
 
 /// Takes a piece from the peer, unless the blob would become larger than it may be.

@@ -9,7 +9,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{ContentAccess, ContentKind, EntryRef, ObjectKey};
 use roadstead_proto::domain::epoch::{FencingToken, Revision};
-use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_proto::domain::image::{Reference, RepositoryName, Tag};
 use roadstead_proto::domain::lease::{Delivered, LeaseKey, TagVerdict};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::query::Consistency;
@@ -37,6 +37,7 @@ use crate::upstream::UpstreamClient;
 use crate::upstream::circuit_breakers::Circuit;
 use crate::upstream::deadline::Deadline;
 use crate::upstream::error::UpstreamAnswer;
+use crate::upstream::listing;
 use crate::upstream::manifest_requests::{self, FetchedManifest, ManifestHead};
 
 /// A manifest, byte for byte as the upstream sent it.
@@ -310,8 +311,22 @@ impl ManifestRequest<'_> {
 
     pub(crate) async fn head(&self) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
         let Self { manifests, view, entry, deadline, .. } = self;
+        if entry.reference.tag().is_some_and(Tag::is_referrers) {
+            return Ok(self.fetch().await?.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
+        }
         let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);
         answer.await.map_err(|fault| upstream_fault(view, fault))
+    }
+
+    async fn fetch(&self) -> Result<UpstreamAnswer<FetchedManifest>, FetchError> {
+        let Self { manifests, view, entry: EntryRef { repository, reference, .. }, deadline, .. } = self;
+        let answer = match reference.tag().filter(|tag| tag.is_referrers()).and_then(Tag::subject) {
+            Some(subject) => {
+                Box::pin(listing::referrers(&manifests.client, view, repository, &subject, deadline)).await
+            }
+            None => manifest_requests::get(&manifests.client, view, repository, reference, deadline).await,
+        };
+        answer.map_err(|fault| upstream_fault(view, fault))
     }
 
     /// Records an answer for a tag that came without a new manifest.
@@ -338,11 +353,10 @@ impl ManifestRequest<'_> {
         if let Some(stored) = self.stored.take() {
             return Ok(UpstreamAnswer::Here(stored));
         }
-        let Self { manifests, group, view, ref entry, deadline, .. } = *self;
-        let Manifests { client, metadata, recorder, clock, random, .. } = manifests;
+        let Self { manifests, group, view, ref entry, .. } = *self;
+        let Manifests { metadata, recorder, clock, random, .. } = manifests;
         let generation = metadata.generation();
-        let answer = manifest_requests::get(client, view, &entry.repository, &entry.reference, deadline).await;
-        let fetched = match answer.map_err(|fault| upstream_fault(view, fault))? {
+        let fetched = match self.fetch().await? {
             UpstreamAnswer::Here(fetched) => fetched,
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };

@@ -1,14 +1,13 @@
-//! Caches lists of upstreams: fresh for a minute, then requested again once for all clients, and stale if the upstream
+//! Caches the tag lists of upstreams: fresh for a minute, then requested again once for all clients, and stale if the upstream
 //! fails.
 
 use std::future::Future;
-use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::epoch::Epoch;
-use roadstead_proto::domain::image::RepositoryName;
+use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::registry::UpstreamId;
 use roadstead_proto::domain::upstream::CredentialId;
@@ -23,37 +22,33 @@ use crate::upstream::deadline::Deadline;
 use crate::upstream::error::{UpstreamAnswer, UpstreamFault};
 
 /// Time limit of a whole list, all pages together: less than the minute after which proxies give up.
-const LISTING_TIMEOUT: Duration = Duration::from_secs(45);
-/// How long a list is fresh. A job that lists in a loop causes one request a minute, and a pushed tag or signature
-/// shows up within a minute.
-pub(super) const LISTING_VALIDITY: Duration = Duration::from_secs(60);
-/// Bytes of memory for each kind of list.
+pub(super) const LISTING_TIMEOUT: Duration = Duration::from_secs(45);
+/// Bytes of memory for all lists.
 const LISTING_MEMORY: u64 = 16 * 1024 * 1024;
 
-type ListKey<S> = (UpstreamId, Epoch, RepositoryName, S);
+type ListKey = (UpstreamId, Epoch, RepositoryName);
+/// Sorted by bytes, without duplicates.
+pub(super) type Tags = Arc<[Tag]>;
 
-/// Lists by upstream, repository and subject.
-pub(super) struct ListCache<S, V> {
+/// Lists by upstream and repository.
+pub(super) struct ListCache {
     /// Each with the credentials that it was fetched with. After a new password, it is stale.
-    cached: Remembered<ListKey<S>, (UpstreamAnswer<V>, CredentialId)>,
+    cached: Remembered<ListKey, (UpstreamAnswer<Tags>, CredentialId)>,
     /// Recent failures, so that a client that asks in a loop does not cause upstream requests in a loop.
-    failures: Remembered<(ListKey<S>, CredentialId), FetchError>,
+    failures: Remembered<(ListKey, CredentialId), FetchError>,
     clock: Arc<dyn Clock>,
-    flights: SingleFlight<(ListKey<S>, CredentialId), Result<UpstreamAnswer<V>, FetchError>>,
+    flights: SingleFlight<(ListKey, CredentialId), Result<UpstreamAnswer<Tags>, FetchError>>,
 }
 
 /// Bytes that a cached list takes besides its content.
 const OVERHEAD: usize = 400;
 
-impl<S, V> ListCache<S, V>
-where
-    S: Clone + Eq + Hash + Send + Sync + 'static,
-    V: Clone + Send + Sync + 'static,
-{
-    /// An empty cache. `weight` returns the bytes of a list.
-    pub(super) fn new(weight: fn(&V) -> usize, clock: Arc<dyn Clock>) -> Self {
-        let weigh = move |_: &ListKey<S>, (answer, _): &(UpstreamAnswer<V>, CredentialId)| {
-            let content = if let UpstreamAnswer::Here(value) = answer { weight(value) } else { 0 };
+impl ListCache {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        let weigh = |_: &ListKey, (answer, _): &(UpstreamAnswer<Tags>, CredentialId)| {
+            let tags = if let UpstreamAnswer::Here(tags) = answer { &tags[..] } else { &[] };
+            // A tag is a reference-counted string: its text, two counters and the pointer to it.
+            let content: usize = tags.iter().map(|tag| tag.as_str().len() + 32).sum();
             u32::try_from(content + OVERHEAD).unwrap_or(u32::MAX)
         };
         let cached = Remembered::weighed(LISTING_MEMORY, Arc::clone(&clock), weigh);
@@ -62,21 +57,16 @@ where
     }
 
     pub(super) fn forget(&self, purged: Option<UpstreamId>) {
-        let is_purged = |(upstream, ..): &ListKey<S>| purged.is_none_or(|purged| *upstream == purged);
+        let is_purged = |(upstream, ..): &ListKey| purged.is_none_or(|purged| *upstream == purged);
         self.cached.remove_if(is_purged);
         self.failures.remove_if(|(list, _)| is_purged(list));
     }
 
     /// Forgets that an upstream does not have a list.
-    pub(super) fn forget_missing(&self, list: &ListKey<S>) {
+    pub(super) fn forget_missing(&self, list: &ListKey) {
         if let Some((UpstreamAnswer::NotHere(_), _)) = self.cached.get(list) {
             self.cached.remove(list);
         }
-    }
-
-    /// Forgets the answer of an upstream that a later one has put in doubt.
-    pub(super) fn forget_list(&self, permit: &Permit, view: &UpstreamView, subject: S) {
-        self.cached.remove(&(view.upstream.id, view.upstream.epoch, permit.repository().clone(), subject));
     }
 
     /// The list of one upstream. `request` fetches it if no fresh one is cached.
@@ -84,13 +74,12 @@ where
         &self,
         permit: &Permit,
         view: &UpstreamView,
-        subject: S,
         request: impl FnOnce(Deadline) -> F,
-    ) -> Result<(UpstreamAnswer<V>, CacheStatus), FetchError>
+    ) -> Result<(UpstreamAnswer<Tags>, CacheStatus), FetchError>
     where
-        F: Future<Output = Result<UpstreamAnswer<V>, FetchError>> + Send + 'static,
+        F: Future<Output = Result<UpstreamAnswer<Tags>, FetchError>> + Send + 'static,
     {
-        let list = (view.upstream.id, view.upstream.epoch, permit.repository().clone(), subject);
+        let list = (view.upstream.id, view.upstream.epoch, permit.repository().clone());
         let key = (list.clone(), view.source.credential);
         let credential = view.source.credential;
         if let Some((answer, _)) = self.cached.get(&list).filter(|cached| cached.1 == credential) {
@@ -145,9 +134,9 @@ where
     }
 }
 
-fn validity<V>(answer: &UpstreamAnswer<V>) -> Duration {
+fn validity(answer: &UpstreamAnswer<Tags>) -> Duration {
     match answer {
-        UpstreamAnswer::Here(_) => LISTING_VALIDITY,
+        UpstreamAnswer::Here(_) => limits::LIST_VALIDITY,
         UpstreamAnswer::NotHere(_) => limits::NOT_HERE_TTL,
     }
 }

@@ -4,15 +4,13 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | `mod.rs` | how many lists of referrers are merged at once; what a purge drops |
-//! | `list_cache` | how long lists of tags and referrers are cached, and served stale; the time limit for fetching one |
+//! | `list_cache` | how long lists of tags are cached, and served stale; the time limit for fetching one |
 //! | `tags` | which upstream's tags are listed: the first that has the repository, never a mixture |
-//! | `referrers` | signatures and attestations from all upstreams: what if one fails, or has no referrers API |
-//! | `index` | merges lists of referrers: duplicates, and the filter by artifact type (pure) |
+//! | `referrers` | signatures and attestations from all upstreams: what if one fails |
 //!
 //! How many tags and pages an upstream may return is limited in [`crate::upstream::listing`]. `crate::pull::tags` divides the
 //! list into pages for clients.
 
-mod index;
 mod list_cache;
 mod referrers;
 mod tags;
@@ -20,7 +18,6 @@ mod tags;
 use std::sync::Arc;
 
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{EntryRef, TagEntry};
 use roadstead_proto::domain::registry::UpstreamId;
 
@@ -28,7 +25,6 @@ use crate::concurrency::{ConcurrencyLimits, Requester};
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::Resolver;
 use crate::upstream::UpstreamClient;
-use crate::upstream::listing::ReferrersAnswer;
 use list_cache::ListCache;
 
 /// Lists tags and referrers.
@@ -36,8 +32,7 @@ pub struct Lister {
     client: Arc<UpstreamClient>,
     metadata: Arc<MetadataCache>,
     resolver: Arc<Resolver>,
-    tags: ListCache<(), tags::Tags>,
-    referrers: ListCache<Digest, ReferrersAnswer>,
+    tags: ListCache,
     /// Limits the referrer lists that are merged at once.
     unions: ConcurrencyLimits<Requester>,
 }
@@ -56,20 +51,18 @@ impl Lister {
             client,
             metadata,
             resolver,
-            tags: ListCache::new(tags::weight, Arc::clone(&clock)),
-            referrers: ListCache::new(referrers::weight, clock),
+            tags: ListCache::new(clock),
             unions: ConcurrencyLimits::new(CONCURRENT_UNIONS, CONCURRENT_UNIONS),
         }
     }
 
     /// Applies an announced change of a tag: its repository may be new.
     pub fn tag_changed(&self, tag: &EntryRef, row: &TagEntry) {
-        self.tags.forget_missing(&(tag.upstream, row.upstream_epoch, tag.repository.clone(), ()));
+        self.tags.forget_missing(&(tag.upstream, row.upstream_epoch, tag.repository.clone()));
     }
 
     /// Drops the cached lists of an upstream after a purge, or all lists when the metadata watch missed changes.
     pub fn forget(&self, purged: Option<UpstreamId>) {
         self.tags.forget(purged);
-        self.referrers.forget(purged);
     }
 }

@@ -2,23 +2,26 @@
 //! registry, since referrers may be kept apart from the image.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::image::{RepositoryName, Tag};
+use roadstead_proto::domain::image::{Reference, Tag};
 use roadstead_proto::offload::offload;
 use tracing::warn;
 
-use super::list_cache::LISTING_VALIDITY;
-use super::{Lister, index};
+use super::Lister;
+use super::list_cache::LISTING_TIMEOUT;
 use crate::cache_status::CacheStatus;
+use crate::concurrency::Requesters;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::manifest;
+use crate::fetch::manifests::entry_of;
 use crate::meta::snapshot::UpstreamView;
-use crate::metadata_cache::MetadataCache;
+use crate::metadata_cache::RequestKey;
 use crate::policy::Permit;
-use crate::upstream::error::{UpstreamAnswer, UpstreamFault};
-use crate::upstream::listing::{self, ReferrersAnswer};
+use crate::upstream::deadline::Deadline;
+use crate::upstream::error::UpstreamAnswer;
+use crate::upstream::{listing, referrers_index};
 
 #[derive(Debug, Clone)]
 pub struct ReferrersList {
@@ -28,22 +31,6 @@ pub struct ReferrersList {
     pub status: CacheStatus,
     /// An upstream failed, so the list may be incomplete. It must not be cached.
     pub partial: bool,
-}
-
-pub(super) fn weight(answer: &ReferrersAnswer) -> usize {
-    if let ReferrersAnswer::Listed(parts) = answer { parts.iter().map(Bytes::len).sum() } else { 0 }
-}
-
-/// Longest algorithm name and hash in a fallback tag (distribution specification, "Referrers Tag Schema").
-const FALLBACK_ALGORITHM_MAX: usize = 32;
-const FALLBACK_ENCODED_MAX: usize = 64;
-
-/// The tag under which registries without the API keep the list.
-fn fallback_tag(subject: &Digest) -> Option<Tag> {
-    let algorithm = subject.algorithm().name();
-    let encoded = subject.hex();
-    let algorithm = algorithm.get(..FALLBACK_ALGORITHM_MAX).unwrap_or(algorithm);
-    format!("{algorithm}-{}", &encoded[..encoded.len().min(FALLBACK_ENCODED_MAX)]).parse().ok()
 }
 
 impl Lister {
@@ -66,10 +53,10 @@ impl Lister {
         let mut has_answer = false;
         for (position, (view, answer)) in views.iter().zip(answers).enumerate() {
             match answer {
-                Ok((pages, page_status)) => {
+                Ok((part, part_status)) => {
                     has_answer = true;
-                    status = status.or(page_status);
-                    parts.extend(pages);
+                    status = status.or(part_status);
+                    parts.extend(part);
                 }
                 // Without the answer of the upstream that has the image, an empty list could be wrong.
                 Err(error) if is_source_known && position == 0 => return Err(error),
@@ -91,7 +78,7 @@ impl Lister {
         // This parses megabytes of JSON, so it runs outside the threads that answer pulls, with few merges at a time.
         let _slot = self.unions.take(&permit.requester().key()).await;
         let artifact_type = artifact_type.map(str::to_owned);
-        let union = offload(move || index::union(&parts, artifact_type.as_deref())).await;
+        let union = offload(move || referrers_index::union(&parts, artifact_type.as_deref())).await;
         // Each part was parsed before.
         let index = union.ok().and_then(Result::ok).ok_or(FetchError::Abandoned)?;
         Ok(ReferrersList { index, status, partial })
@@ -114,75 +101,31 @@ impl Lister {
         (upstreams, is_source_known)
     }
 
-    /// The indexes in which one upstream lists referrers.
+    /// The list of one upstream, unless it is empty. It is cached as a tag, so that it is stored with its image.
     async fn of_upstream(
         &self,
         permit: &Permit,
         view: &Arc<UpstreamView>,
         subject: &Digest,
-    ) -> Result<(Vec<Bytes>, CacheStatus), FetchError> {
-        let owned = || (Arc::clone(&self.metadata), Arc::clone(view), permit.repository().clone());
-        let (metadata, source, repository) = owned();
-        let client = Arc::clone(&self.client);
-        let subject = *subject;
-        let fetch = move |deadline| async move {
-            let answer = listing::referrers(&client, &source, &repository, &subject, &deadline).await;
-            if let Ok(UpstreamAnswer::Here(ReferrersAnswer::Listed(parts))) = &answer {
-                parts.iter().try_for_each(|part| record_children(&metadata, &source, &repository, part))?;
-            }
-            answer.map_err(|fault| upstream_fault(&source, fault))
+    ) -> Result<(Option<Bytes>, CacheStatus), FetchError> {
+        let Some(tag) = Tag::referrers(subject).map(Reference::Tag) else {
+            // No tag has room for this digest, so its list is not cached.
+            let deadline = Deadline::of(&Requesters::new(permit.requester()), LISTING_TIMEOUT);
+            let answer = listing::referrers(&self.client, view, permit.repository(), subject, &deadline).await;
+            return match answer.map_err(|fault| upstream_fault(view, fault))? {
+                UpstreamAnswer::Here(list) => Ok((Some(list.bytes), CacheStatus::Miss)),
+                UpstreamAnswer::NotHere(_) => Ok((None, CacheStatus::Miss)),
+            };
         };
-        let (answer, status) = self.referrers.of(permit, view, subject, fetch).await?;
-        let tag = match (answer, fallback_tag(&subject)) {
-            (UpstreamAnswer::Here(ReferrersAnswer::Listed(parts)), _) => return Ok((parts, status)),
-            (UpstreamAnswer::Here(ReferrersAnswer::Unsupported), Some(tag)) => tag,
-            _ => return Ok((Vec::new(), status)),
-        };
-        // The fallback tag is cached as a tag. A second copy among the lists would renew its time.
-        match self.resolver.recent_tag(&permit.at(view), &tag, LISTING_VALIDITY).await {
-            Ok(resolved) if !matches!(resolved.status, CacheStatus::Stale { reason: "not-found", .. }) => {
-                let (metadata, source, repository) = owned();
-                let part = resolved.manifest.bytes.clone();
-                let _slot = self.unions.take(&permit.requester().key()).await;
-                let recorded = offload(move || record_children(&metadata, &source, &repository, &part)).await;
-                recorded.map_err(|_| FetchError::Abandoned)??;
-                Ok((vec![resolved.manifest.bytes], status.or(resolved.status)))
-            }
-            Ok(_) | Err(FetchError::NotFound | FetchError::Withdrawn { .. }) => Ok((Vec::new(), status)),
-            Err(error) => {
-                // The page that stood for a missing referrers API may have had the same cause.
-                self.referrers.forget_list(permit, view, subject);
-                Err(error)
-            }
+        let key = RequestKey::of_tag(entry_of(view, permit.repository(), tag.clone()));
+        let has_just_missed = || matches!(self.metadata.failures.get(view, &key), Some(Ok(_)));
+        let was_known = has_just_missed();
+        match self.resolver.manifest(&permit.at(view), &tag).await {
+            Ok(list) => Ok((Some(list.manifest.bytes), list.status)),
+            Err(FetchError::NotFound) if was_known => Ok((None, CacheStatus::Hit)),
+            Err(FetchError::NotFound) if has_just_missed() => Ok((None, CacheStatus::Miss)),
+            Err(FetchError::NotFound) => Ok((None, CacheStatus::Stale { reason: "unavailable", by: Duration::ZERO })),
+            Err(error) => Err(error),
         }
-    }
-}
-
-/// Checks a list, and records its manifests, so that its upstream is asked for them first.
-fn record_children(
-    metadata: &MetadataCache,
-    view: &UpstreamView,
-    repository: &RepositoryName,
-    part: &[u8],
-) -> Result<(), FetchError> {
-    let children = index::children(part).ok().filter(|_| manifest::is_document(part)).ok_or_else(|| {
-        upstream_fault(view, UpstreamFault::BadAnswer("the list of referrers is not an image index".to_owned()))
-    })?;
-    metadata.insert_children(view, repository, &children);
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use roadstead_proto::domain::digest::Algorithm;
-
-    use super::*;
-
-    #[test]
-    fn fallback_tags_are_shortened_to_the_length_of_a_tag() {
-        let short = Digest::sha256(b"x");
-        assert_eq!(fallback_tag(&short).unwrap().as_str(), format!("sha256-{}", short.hex()));
-        let long = Digest::of(Algorithm::Sha512, b"x");
-        assert_eq!(fallback_tag(&long).unwrap().as_str(), format!("sha512-{}", &long.hex()[..64]));
     }
 }

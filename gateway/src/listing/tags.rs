@@ -5,6 +5,7 @@ use std::sync::Arc;
 use roadstead_proto::domain::image::Tag;
 
 use super::Lister;
+use super::list_cache::Tags;
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::in_order::{NamedBy, ask_in_order, unless_delivered};
@@ -12,20 +13,12 @@ use crate::policy::Permit;
 use crate::upstream::error::UpstreamAnswer;
 use crate::upstream::listing;
 
-/// Sorted by bytes, without duplicates.
-pub(super) type Tags = Arc<[Tag]>;
-
 #[derive(Debug, Clone)]
 pub struct TagsList {
     /// Sorted by bytes, without duplicates.
     pub tags: Arc<[Tag]>,
     /// How the list was obtained.
     pub status: CacheStatus,
-}
-
-pub(super) fn weight(tags: &Tags) -> usize {
-    // A tag is a reference-counted string: its text, two counters and the pointer to it.
-    tags.iter().map(|tag| tag.as_str().len() + 32).sum()
 }
 
 impl Lister {
@@ -42,7 +35,7 @@ impl Lister {
                 let answer = listing::tags(&client, &source, &name, &deadline).await;
                 Ok(answer.map_err(|fault| upstream_fault(&source, fault))?.map(sorted))
             };
-            match self.tags.of(permit, view, (), fetch).await? {
+            match self.tags.of(permit, view, fetch).await? {
                 (UpstreamAnswer::Here(tags), status) => Ok(UpstreamAnswer::Here(TagsList { tags, status })),
                 (UpstreamAnswer::NotHere(miss), _) => {
                     unless_delivered(upstreams, position, miss, self.metadata.has_delivered_from(view, repository))

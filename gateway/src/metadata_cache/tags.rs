@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use roadstead_proto::domain::entry::{Absence, TagEntry};
-use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::domain::epoch::{Epoch, Revision};
 use roadstead_proto::domain::registry::RegistryId;
 use roadstead_proto::domain::time::Timestamp;
 
@@ -17,6 +17,8 @@ pub struct CachedTag(Arc<RwLock<SharedTag>>);
 struct SharedTag {
     entry: Option<TagEntry>,
     is_recorded: bool,
+    /// The epoch of a [`TagEntry::missing`]. It is no `entry`, because it reserves no name.
+    missing: Option<Epoch>,
     /// The fields of [`TagAnswers`] that belong to a registry.
     registries: BTreeMap<RegistryId, (Option<(Absence, Revision)>, bool)>,
 }
@@ -45,6 +47,13 @@ impl CachedTag {
     /// Whether the metadata has an entry, so that other gateways may serve it.
     pub fn is_recorded(&self) -> bool {
         self.read().is_recorded
+    }
+
+    /// Whether the last known answer of the upstream in this epoch is "not here".
+    pub fn is_missing(&self, epoch: Epoch) -> bool {
+        let shared = self.read();
+        let entry = shared.entry.as_ref().filter(|entry| entry.upstream_epoch == epoch);
+        entry.map_or(shared.missing == Some(epoch), |entry| entry.gone_since.is_some())
     }
 
     pub fn get(&self, registry: RegistryId) -> TagAnswers {
@@ -79,7 +88,9 @@ impl CachedTag {
         // Each pull clones the entry, and none needs this text.
         entry.upstream_etag = None;
         self.change(|answers| {
-            if answers.entry.as_ref().is_none_or(|known| is_later(&entry, known)) {
+            if entry.is_missing() {
+                answers.missing = Some(entry.upstream_epoch);
+            } else if answers.entry.as_ref().is_none_or(|known| is_later(&entry, known)) {
                 answers.entry = Some(entry);
             }
         });

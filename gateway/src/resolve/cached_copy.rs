@@ -9,6 +9,7 @@ use std::time::Duration;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::entry::{Absence, Freshness, TagEntry};
 use roadstead_proto::domain::image::{Reference, RepositoryName, Tag};
+use roadstead_proto::domain::limits;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::OnNotFound;
 
@@ -50,8 +51,8 @@ impl CachedCopy {
     }
 
     /// The same if no upstream has confirmed it, for this reason.
-    pub(super) fn stale(self, reason: &'static str, now: Timestamp) -> Resolved {
-        let by = self.age(now).saturating_sub(self.view.upstream.settings.validity);
+    pub(super) fn stale(self, tag: &Tag, reason: &'static str, now: Timestamp) -> Resolved {
+        let by = self.age(now).saturating_sub(lifetime(&self.view, tag).0);
         self.resolved(CacheStatus::Stale { reason, by }, now)
     }
 }
@@ -61,13 +62,23 @@ pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> 
     view.guest.is_none().then_some(age)
 }
 
-/// Whether an entry may be served at least while its upstream fails.
-pub(super) fn is_usable(view: &UpstreamView, entry: &TagEntry, now: Timestamp) -> bool {
+/// The validity of a tag, and how long after it a copy is served while the upstream fails. Signatures are added and withdrawn at
+/// any time, and are needed for as long as their image is served by digest.
+fn lifetime(view: &UpstreamView, tag: &Tag) -> (Duration, Duration) {
     let settings = &view.upstream.settings;
-    let is_kept = |since| settings.on_not_found == OnNotFound::Stale && now.since(since) < STALE_IF_NOT_FOUND;
+    match tag.subject() {
+        Some(_) => (limits::LIST_VALIDITY, Duration::MAX),
+        None => (settings.validity, settings.stale_if_error),
+    }
+}
+
+/// Whether an entry may be served at least while its upstream fails.
+pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
+    let (validity, stale_if_error) = lifetime(view, tag);
+    let keeps_deleted = view.upstream.settings.on_not_found == OnNotFound::Stale && tag.subject().is_none();
     entry.upstream_epoch == view.upstream.epoch
-        && entry.freshness(now, settings.validity, settings.stale_if_error) != Freshness::Expired
-        && entry.gone_since.is_none_or(is_kept)
+        && entry.freshness(now, validity, stale_if_error) != Freshness::Expired
+        && entry.gone_since.is_none_or(|since| keeps_deleted && now.since(since) < STALE_IF_NOT_FOUND)
 }
 
 /// The answer because of which a pull passes an upstream without asking it. It ends with a change of the order, the rules, an address
@@ -99,6 +110,14 @@ pub(super) struct TagState {
     pub(super) copy: Option<CachedCopy>,
 }
 
+impl TagState {
+    /// For a signature tag: an upstream that has last answered that it has none. That answer stands in for a stale copy.
+    pub(super) fn lacks_signature(&self) -> Option<&Arc<UpstreamView>> {
+        self.tag.subject()?;
+        self.upstreams.iter().find(|(view, cached)| cached.is_missing(view.upstream.epoch)).map(|(view, _)| view)
+    }
+}
+
 /// Reads the cached copies of tags.
 pub(super) struct CachedCopies {
     pub(super) client: Arc<UpstreamClient>,
@@ -127,7 +146,8 @@ impl CachedCopies {
                 || self.has_just_missed(permit, view, &state.tag)
         };
         let mut higher = state.upstreams.iter().take_while(|(view, _)| view.upstream.id != copy.view.upstream.id);
-        (was_served || higher.all(may_be_passed)).then_some(copy)
+        // A signature names its image by digest, and the client verifies it.
+        (was_served || state.tag.is_of_cosign() || higher.all(may_be_passed)).then_some(copy)
     }
 
     /// Whether the "not here" of an upstream is still remembered.
@@ -140,7 +160,7 @@ impl CachedCopies {
     pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         for (view, cached) in &state.upstreams {
             let Some(entry) = cached.entry() else { continue };
-            if is_usable(view, &entry, self.clock.now())
+            if is_usable(view, &state.tag, &entry, self.clock.now())
                 && let Some(copy) = self.load(permit, state, view, entry).await
             {
                 return Some(copy);
@@ -173,6 +193,7 @@ impl CachedCopies {
     pub(super) fn fresh_entry<'a>(
         &self,
         permit: &'a Permit,
+        tag: &Tag,
         answers: impl Iterator<Item = TagAnswers>,
         now: Timestamp,
     ) -> Option<FreshEntry<'a>> {
@@ -187,7 +208,7 @@ impl CachedCopies {
                 continue;
             }
             let entry = answers.entry?;
-            let status = self.fresh_status(view, permit.repository(), &entry, now)?;
+            let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
             // Pulls through another registry keep the entry fresh, but do not ask the higher upstreams of this one.
             let were_asked =
                 oldest < validity || validity.is_zero() || oldest < self.client.validity(view, entry.checked_at, now);
@@ -207,6 +228,7 @@ impl CachedCopies {
         &self,
         view: &UpstreamView,
         repository: &RepositoryName,
+        tag: &Tag,
         entry: &TagEntry,
         now: Timestamp,
     ) -> Option<CacheStatus> {
@@ -226,10 +248,11 @@ impl CachedCopies {
         if entry.gone_since.is_some() {
             return None;
         }
-        match entry.freshness(now, settings.validity, settings.stale_if_error) {
+        let (validity, stale_if_error) = lifetime(view, tag);
+        match entry.freshness(now, validity, stale_if_error) {
             Freshness::Fresh => Some(CacheStatus::Hit),
             Freshness::Stale => {
-                let stretched = self.client.validity(view, entry.checked_at, now);
+                let stretched = self.client.stretched(view, validity, entry.checked_at, now);
                 (now.age_of(entry.checked_at)? < stretched).then_some(CacheStatus::Stretched)
             }
             Freshness::Expired => None,

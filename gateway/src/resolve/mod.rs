@@ -27,7 +27,6 @@ mod tag_request;
 mod upstream_lookup;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::image::{Reference, Tag};
@@ -111,7 +110,7 @@ impl Resolver {
     /// Resolves a reference, with requests to the upstreams if necessary.
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
         match reference {
-            Reference::Tag(tag) => self.tags.resolve(permit, tag, None).await,
+            Reference::Tag(tag) => self.tags.resolve(permit, tag).await,
             Reference::Digest(digest) => self.digests.resolve(permit, digest).await,
         }
     }
@@ -120,11 +119,6 @@ impl Resolver {
     pub fn target<'a>(&self, reference: &'a Reference, resolved: &'a Resolved) -> ManifestTarget<'a> {
         let cached_for = self.tags.copies.clock.now().since(resolved.manifest.created_at);
         ManifestTarget { reference, digest: &resolved.manifest.digest, upstream: resolved.upstream, cached_for }
-    }
-
-    /// Resolves a tag that an upstream has confirmed within `age`, whatever its validity is.
-    pub async fn recent_tag(&self, permit: &Permit, tag: &Tag, age: Duration) -> ResolveResult {
-        self.tags.resolve(permit, tag, Some(self.tags.copies.clock.now().before(age))).await
     }
 
     /// Asks the upstreams for a tag, whatever is cached. If they do not confirm it, the result is a stale copy or an error.

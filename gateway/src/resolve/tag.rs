@@ -23,6 +23,7 @@ use super::upstream_lookup::UpstreamLookups;
 use crate::cache_status::CacheStatus;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifest;
+use crate::meta::snapshot::UpstreamView;
 use crate::metrics::Metrics;
 use crate::policy::Permit;
 use crate::remembered::Remembered;
@@ -67,7 +68,7 @@ impl TagResolver {
         let now = clock.now();
         let fresh = self
             .copies
-            .fresh_entry(permit, answers, now)
+            .fresh_entry(permit, tag, answers, now)
             .filter(|fresh| fresh.was_served || permit.registry().is_narrowed)?;
         let digest = &fresh.entry.digest;
         let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
@@ -94,36 +95,37 @@ impl TagResolver {
     async fn fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
         state.copy.as_ref()?;
         let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get(permit.registry_id())).collect();
-        let fresh = self.copies.fresh_entry(permit, answers.into_iter(), self.copies.clock.now())?;
+        let fresh = self.copies.fresh_entry(permit, &state.tag, answers.into_iter(), self.copies.clock.now())?;
         let copy = self.copies.load(permit, state, fresh.view, fresh.entry.clone()).await?;
         Some((fresh, copy.manifest))
     }
 
-    /// Resolves a tag. Confirmations up to `newer_than` do not count.
-    pub(super) async fn resolve(&self, permit: &Permit, tag: &Tag, newer_than: Option<Timestamp>) -> ResolveResult {
+    pub(super) async fn resolve(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
         let key = LookupKey::new(permit, Reference::Tag(tag.clone()), self.copies.metadata.generation());
         let copies = Arc::clone(&self.copies);
         let reader = permit.clone();
         let name = tag.clone();
         let read = self.running_reads.run(key.clone(), move || async move { copies.read(&reader, &name).await });
         let (state, _) = read.await.map_err(|_| FetchError::Abandoned)?;
-        if let Some((fresh, manifest)) = self.fresh(permit, &state).await
-            && Some(fresh.entry.checked_at) > newer_than
-        {
+        if let Some((fresh, manifest)) = self.fresh(permit, &state).await {
             self.record_route(permit, &state, fresh.view.upstream.id);
             return Ok(self.serve_fresh(permit, tag, &fresh, manifest, self.copies.clock.now()));
         }
         trace::step(if state.copy.is_some() { steps::unconfirmed } else { steps::not_cached });
         let stale = async {
-            let reason = self.waited_enough(permit, key, state.copy.as_ref()?).await;
+            let view = state.copy.as_ref().map(|copy| &copy.view).or_else(|| state.lacks_signature())?;
+            let reason = self.waited_enough(permit, key, view).await;
             trace::step(steps::not_confirmed_in_time);
             // Another gateway may have replaced the copy meanwhile.
-            Some(self.copies.fallback_copy(permit, &state).await?.stale(reason, self.copies.clock.now()))
+            match self.copies.fallback_copy(permit, &state).await {
+                Some(copy) => Some(Ok(copy.stale(tag, reason, self.copies.clock.now()))),
+                None => state.lacks_signature().map(|_| Err(FetchError::NotFound)),
+            }
         };
         let resolved = tokio::select! {
             biased;
-            Some(stale) = stale => stale,
-            found = self.lookups.join(permit, &state, newer_than) => found?,
+            Some(stale) = stale => stale?,
+            found = self.lookups.join(permit, &state, None) => found?,
         };
         if let CacheStatus::Stale { reason, .. } = resolved.status {
             self.metrics.served_stale(reason);
@@ -158,11 +160,11 @@ impl TagResolver {
     }
 
     /// Returns when a request with a stale copy no longer waits for the upstream lookup, with the reason.
-    async fn waited_enough(&self, permit: &Permit, key: LookupKey, copy: &CachedCopy) -> &'static str {
+    async fn waited_enough(&self, permit: &Permit, key: LookupKey, view: &UpstreamView) -> &'static str {
         if self.slow_lookups.get(&key).is_none() {
             tokio::time::sleep(self.stale_timeout).await;
             // If requests wait for their turn in this gateway, the upstream may not be slow.
-            let has_queue = || self.copies.client.has_queue(permit.group(), &copy.view);
+            let has_queue = || self.copies.client.has_queue(permit.group(), view);
             if has_queue() {
                 tokio::time::sleep(self.stale_timeout).await;
             }
@@ -193,7 +195,7 @@ impl TagResolver {
         }
         forecast.copy = match state.copy.clone() {
             Some(CachedCopy { view, entry, .. }) => {
-                match copies.fresh_status(&view, repository, &entry, copies.clock.now()) {
+                match copies.fresh_status(&view, repository, tag, &entry, copies.clock.now()) {
                     Some(_) => forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry)),
                     None => Some((Freshness::Stale, view.upstream.id, entry)),
                 }

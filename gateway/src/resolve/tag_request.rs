@@ -64,7 +64,7 @@ impl TagRequest<'_> {
         if higher.any(|higher| higher.checked_at > entry.checked_at) {
             return None;
         }
-        let status = self.copies.fresh_status(view, self.permit.repository(), &entry, now)?;
+        let status = self.copies.fresh_status(view, self.permit.repository(), &self.state.tag, &entry, now)?;
         Some(self.copies.load(self.permit, self.state, view, entry).await?.resolved(status, now))
     }
 
@@ -90,7 +90,7 @@ impl TagRequest<'_> {
 
     async fn send(&self, deadline: &Deadline) -> TagResult {
         let Self { copies: CachedCopies { metadata, manifests, .. }, permit, state, position, .. } = *self;
-        let upstream @ (view, _) = &state.upstreams[position];
+        let upstream @ (view, cached) = &state.upstreams[position];
         let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
         // Another gateway may have recorded an answer since the tag was read.
         if request.is_coordinated()
@@ -101,12 +101,17 @@ impl TagRequest<'_> {
         }
         // Registries count GETs of manifests. A HEAD shows whether a GET is needed. It is worthwhile if there is a
         // copy, or if the repository has other cached manifests, one of which the tag may name.
-        let answer = if state.copy.is_some() || metadata.has_manifests(view, permit.repository()) {
+        let may_be_cached = metadata.has_manifests(view, permit.repository()) && !state.tag.is_referrers();
+        let answer = if state.copy.is_some() || may_be_cached {
             self.head_or_get(&mut request).await
         } else {
             self.get(&mut request).await
         };
         match &answer {
+            Ok(UpstreamAnswer::NotHere(_)) if self.is_first_missing_signature().await && request.may_add_entry() => {
+                cached.set_entry(TagEntry::missing(view.upstream.epoch));
+                request.record(TagVerdict::NotHere { forbidden: false, registry: None });
+            }
             Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
             Err(error) if error.denial().is_some() && !error.is_loop() => self.record_missing(&mut request, true),
             _ => {}
@@ -181,6 +186,16 @@ impl TagRequest<'_> {
         }
     }
 
+    /// Whether it is yet to be recorded that an image lacks this signature tag. The image must be cached from this upstream, so
+    /// that invented digests take no space.
+    async fn is_first_missing_signature(&self) -> bool {
+        let (view, cached) = &self.state.upstreams[self.position];
+        let Some(subject) = self.state.tag.subject() else { return false };
+        cached.entry().is_none()
+            && !cached.is_missing(view.upstream.epoch)
+            && self.copies.manifests.cached(self.permit, view, &subject).await.is_some()
+    }
+
     /// Records that the upstream no longer serves a tag of which there is a copy.
     fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
         let (view, cached) = &self.state.upstreams[self.position];
@@ -189,13 +204,14 @@ impl TagRequest<'_> {
         let is_new_refusal = |entry: &TagEntry| {
             forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0))
         };
-        let Some(mut entry) = cached.entry().filter(|entry| is_usable(view, entry, now) || is_new_refusal(entry))
+        let Some(mut entry) =
+            cached.entry().filter(|entry| is_usable(view, &self.state.tag, entry, now) || is_new_refusal(entry))
         else {
             return;
         };
         // With time zero, the copy is past any period in which it could be served.
         entry.gone_since = if forbidden { Some(Timestamp(0)) } else { entry.gone_since.or(Some(now)) };
-        if !is_usable(view, &entry, now) {
+        if !is_usable(view, &self.state.tag, &entry, now) {
             info!(
                 repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, forbidden,
                 "the upstream no longer delivers a tag; its cached copy is no longer served"

@@ -102,6 +102,7 @@ async fn look_up(first: TagRequest<'_>, deadline: &Deadline) -> ResolveResult {
     match found.await {
         Err(error) if is_outage(&error) => match copies.fallback_copy(permit, state).await {
             Some(copy) => Ok(serve_stale(first, copy, Some(&error))),
+            None if state.lacks_signature().is_some() => Err(FetchError::NotFound),
             None => Err(error),
         },
         found => found,
@@ -140,7 +141,7 @@ fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, error: Option<&FetchEr
         registry = %request.permit.registry().label, repository = %request.permit.repository(), tag = %request.state.tag,
         upstream = %copy.view.label, error = error.map(FetchError::detail), "{cause}; its cached copy is served"
     );
-    copy.stale(error.map_or("not-found", FetchError::reason), request.copies.clock.now())
+    copy.stale(&request.state.tag, error.map_or("not-found", FetchError::reason), request.copies.clock.now())
 }
 
 /// Whether an error says nothing about the image, so that a cached copy may be served.

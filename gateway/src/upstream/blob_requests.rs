@@ -8,16 +8,14 @@ use futures::stream::BoxStream;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderValue, Method, StatusCode};
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::media::MediaType;
 
-use super::classify::is_head_inconclusive;
 use super::client::UpstreamClient;
 use super::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use super::headers::{content_length, header};
-use super::http_exchange::ExchangeError;
-use super::manifest_requests::{self, ManifestHead};
-use super::request::UpstreamRequest;
+use super::http_exchange::{ExchangeError, HttpResponse};
+use super::request::{Purpose, UpstreamRequest};
 use crate::manifest;
 use crate::meta::snapshot::UpstreamView;
 use crate::upstream::deadline::Deadline;
@@ -101,78 +99,64 @@ pub async fn get(
     }
 }
 
-/// Whether the repository serves a blob of this size as a manifest too, by its response to a HEAD request.
-async fn is_manifest(
+/// Asks whether the repository has a blob, without downloading it: by HEAD, else by a GET of one byte. `Here` has the size, or
+/// `None` if that remains open or is not the `expected` one. Only a download decides then.
+///
+/// A redirect alone shows nothing: registries also redirect names that they do not know, and authentication proxies redirect every
+/// request to a login page.
+pub async fn probe(
     client: &UpstreamClient,
     view: &UpstreamView,
     repository: &RepositoryName,
     digest: &Digest,
-    size: Option<u64>,
+    expected: Option<u64>,
     deadline: &Deadline,
-) -> Result<bool, UpstreamFault> {
-    if size.is_none_or(|size| size > POSSIBLE_MANIFEST_MAX_BYTES) {
-        return Ok(false);
-    }
-    let head = manifest_requests::head(client, view, repository, &Reference::Digest(*digest), deadline).await?;
-    Ok(matches!(head, UpstreamAnswer::Here(ManifestHead { digest: Some(_), .. })))
-}
-
-/// Whether the repository has a blob, and its size if the response has it. The request stops at a redirect, since
-/// signed URLs do not accept HEAD. The size is then `None`, and [`size`] checks the redirect's target.
-pub async fn head(
-    client: &UpstreamClient,
-    view: &UpstreamView,
-    repository: &RepositoryName,
-    digest: &Digest,
-    deadline: &Deadline,
-) -> Result<UpstreamAnswer<Option<u64>>, UpstreamFault> {
-    let mut head = UpstreamRequest::get("blob_head", repository, format!("blobs/{digest}"), deadline);
+) -> UpstreamAnswer<Option<u64>> {
+    let is_expected = |size: &u64| expected.is_none_or(|expected| expected == *size);
+    let half = deadline.half();
+    let mut head = UpstreamRequest::get("blob_head", repository, format!("blobs/{digest}"), &half);
     head.method = Method::HEAD;
-    head.stop_at_redirect = true;
-    let answer = match head.send(client, view).await {
-        Err(fault) if is_head_inconclusive(&fault) => {
-            let mut probe = first_byte(repository, digest, deadline);
-            probe.stop_at_redirect = true;
-            probe.send(client, view).await?
-        }
-        answer => answer?,
-    };
-    Ok(answer.map(|response| content_length(&response.headers).filter(|_| response.status == StatusCode::OK)))
-}
-
-/// The size of a blob behind a redirect. Signed URLs do not accept HEAD, so one byte is requested.
-pub async fn size(
-    client: &UpstreamClient,
-    view: &UpstreamView,
-    repository: &RepositoryName,
-    digest: &Digest,
-    deadline: &Deadline,
-) -> Result<UpstreamAnswer<Option<u64>>, UpstreamFault> {
-    Ok(first_byte(repository, digest, deadline).send(client, view).await?.map(|response| match response.status {
+    head.purpose = Purpose::Probe;
+    // Some servers state the length of the empty response.
+    if let Ok(UpstreamAnswer::Here(response)) = head.send(client, view).await
+        && response.status == StatusCode::OK
+        && let Some(size @ 1..) = content_length(&response.headers).filter(is_expected)
+    {
+        return UpstreamAnswer::Here(Some(size));
+    }
+    let half = deadline.half();
+    let mut first_byte = UpstreamRequest::get("blob_probe", repository, format!("blobs/{digest}"), &half);
+    first_byte.purpose = Purpose::Probe;
+    first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+    let size = |response: HttpResponse| match response.status {
         StatusCode::OK => content_length(&response.headers),
         _ => header(&response.headers, &CONTENT_RANGE).and_then(whole_size),
-    }))
+    };
+    match first_byte.send(client, view).await {
+        Ok(answer) => answer.map(|response| size(response).filter(is_expected)),
+        Err(_) => UpstreamAnswer::Here(None),
+    }
 }
 
-/// What a client's HEAD request has to report: the size that a GET would have, and no manifest.
+/// What a client's HEAD request has to report: the answer and the size that a GET would have. `stated` is the size in a manifest.
 pub async fn size_for_client(
     client: &UpstreamClient,
     view: &UpstreamView,
     repository: &RepositoryName,
     digest: &Digest,
+    stated: Option<u64>,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<Option<u64>>, UpstreamFault> {
-    let answer = match head(client, view, repository, digest, deadline).await? {
-        // The registry redirects, and only the target knows the size.
-        UpstreamAnswer::Here(None) => size(client, view, repository, digest, deadline).await?,
-        answer => answer,
-    };
-    if let UpstreamAnswer::Here(size) = answer
-        && is_manifest(client, view, repository, digest, size, deadline).await?
-    {
-        return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+    match probe(client, view, repository, digest, stated, deadline).await {
+        UpstreamAnswer::NotHere(miss) => Ok(UpstreamAnswer::NotHere(miss)),
+        UpstreamAnswer::Here(Some(size)) if stated.is_some() || size > POSSIBLE_MANIFEST_MAX_BYTES => {
+            Ok(UpstreamAnswer::Here(Some(size)))
+        }
+        // A small body shows whether it is a manifest. A large one is not read.
+        UpstreamAnswer::Here(_) => {
+            Ok(get(client, view, repository, digest, 0, deadline).await?.map(|blob| blob.size.or(stated)))
+        }
     }
-    Ok(answer)
 }
 
 /// Returns the body unless it is a manifest. The body is buffered for this check. If it is too slow or breaks off, it
@@ -197,13 +181,6 @@ async fn without_manifest(
         }
     }
     (!manifest::is_manifest(&buffered)).then(|| futures::stream::iter(chunks).chain(body).boxed())
-}
-
-/// A request that checks a blob without downloading it.
-fn first_byte<'a>(repository: &'a RepositoryName, digest: &Digest, deadline: &'a Deadline) -> UpstreamRequest<'a> {
-    let mut request = UpstreamRequest::get("blob_probe", repository, format!("blobs/{digest}"), deadline);
-    request.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
-    request
 }
 
 /// `bytes <first>-<last>/<size or *>`.

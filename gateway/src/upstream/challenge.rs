@@ -1,5 +1,7 @@
 //! Parses `WWW-Authenticate` (RFC 9110 §11.6.1): several challenges in one header, quoted commas, any case.
 
+use std::collections::BTreeSet;
+
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
 
@@ -17,6 +19,8 @@ pub enum Challenge {
         realm: String,
         /// The name of this registry at the token endpoint.
         service: Option<String>,
+        /// The access that the registry asks for: scopes, separated by spaces.
+        scope: Option<String>,
         /// Why the token in the request was rejected.
         error: Option<String>,
     },
@@ -28,6 +32,37 @@ impl Challenge {
     /// Whether the registry calls the token invalid or expired (RFC 6750 §3.1).
     pub fn is_invalid_token(&self) -> bool {
         matches!(self, Self::Bearer { error: Some(error), .. } if error == "invalid_token")
+    }
+
+    pub(super) fn scope(&self) -> &str {
+        if let Self::Bearer { scope: Some(scope), .. } = self { scope } else { "" }
+    }
+
+    /// The scopes of a token for the request of `path`, which is in `repository` unless it was redirected.
+    ///
+    /// The registry's own scopes count: ACR asks for `metadata_read`, ECR Public for `aws`, and a registry behind a proxy or a
+    /// redirect knows the repository by another name. Actions that write are left out, and so are other repositories: GHCR names a
+    /// placeholder, and a token is sent to the repository whose response has asked for it.
+    pub(super) fn scope_for(&self, repository: &str, path: &str) -> String {
+        let mut name = repository;
+        let mut actions = BTreeSet::from(["pull"]);
+        let mut scopes = Vec::new();
+        for scope in self.scope().split_whitespace() {
+            match scope.strip_prefix("repository:").and_then(|rest| rest.rsplit_once(':')) {
+                Some((other, more)) => {
+                    let is_requested = |kind| path.contains(&format!("/v2/{other}/{kind}/"));
+                    if format!("/{other}").ends_with(&format!("/{repository}"))
+                        || ["manifests", "blobs", "tags", "referrers"].into_iter().any(is_requested)
+                    {
+                        name = other;
+                        actions.extend(more.split(',').filter(|action| action.ends_with("read")));
+                    }
+                }
+                None => scopes.extend((!scope.contains(':')).then(|| scope.to_owned())),
+            }
+        }
+        scopes.push(format!("repository:{name}:{}", Vec::from_iter(actions).join(",")));
+        scopes.join(" ")
     }
 }
 
@@ -59,7 +94,12 @@ pub fn choose(headers: &HeaderMap) -> Option<Challenge> {
             |name: &str| challenge.parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
         let realm = (challenge.scheme == "bearer").then(|| parameter("realm")).flatten();
         let realm = realm.filter(|realm| !realm.is_empty())?;
-        Some(Challenge::Bearer { realm, service: parameter("service"), error: parameter("error") })
+        Some(Challenge::Bearer {
+            realm,
+            service: parameter("service"),
+            scope: parameter("scope"),
+            error: parameter("error"),
+        })
     });
     bearer.or_else(|| all.iter().any(|challenge| challenge.scheme == "basic").then_some(Challenge::Basic))
 }
@@ -159,7 +199,7 @@ mod tests {
     }
 
     fn bearer(realm: &str, service: &str) -> Option<Challenge> {
-        Some(Challenge::Bearer { realm: realm.into(), service: Some(service.into()), error: None })
+        Some(Challenge::Bearer { realm: realm.into(), service: Some(service.into()), scope: None, error: None })
     }
 
     #[test]
@@ -185,8 +225,12 @@ mod tests {
     #[test]
     fn the_error_of_a_rejected_token_is_kept() {
         let refused = r#"Bearer realm="https://t",error="insufficient_scope""#;
-        let expected =
-            Challenge::Bearer { realm: "https://t".into(), service: None, error: Some("insufficient_scope".into()) };
+        let expected = Challenge::Bearer {
+            realm: "https://t".into(),
+            service: None,
+            scope: None,
+            error: Some("insufficient_scope".into()),
+        };
         assert_eq!(chosen(&[refused]), Some(expected));
     }
 
@@ -248,7 +292,7 @@ mod tests {
                 named.next().map(|(_, value, _)| value.clone())
             };
             let realm = first("realm").filter(|realm| !realm.is_empty())?;
-            Some(Challenge::Bearer { realm, service: first("service"), error: first("error") })
+            Some(Challenge::Bearer { realm, service: first("service"), scope: first("scope"), error: first("error") })
         });
         let basic = all.iter().any(|(scheme, ..)| scheme.eq_ignore_ascii_case("basic"));
         bearer.or(basic.then_some(Challenge::Basic))

@@ -27,6 +27,8 @@ use crate::upstream::deadline::Deadline;
 const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
 /// The error codes with which a registry says that it does not have something.
 const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
+/// The error codes of a 400 with which it says that it cannot have such a name.
+const IMPOSSIBLE: [&str; 3] = ["NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID"];
 /// The error codes with which it gives no access to a repository.
 const NO_ACCESS: [&str; 4] = ["DENIED", "UNAUTHORIZED", "FORBIDDEN", "NAME_INVALID"];
 
@@ -53,7 +55,7 @@ impl StatusResponse {
         let status = response.status;
         let headers = response.headers.clone();
         let mut bytes = None;
-        if is_refusal(status) || status.is_success() || status == StatusCode::LOOP_DETECTED {
+        if is_refusal(status) || matches!(status.as_u16(), 200..=299 | 400 | 508) {
             let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
             bytes = deadline.limit(body).await.flatten().ok();
         }
@@ -78,6 +80,7 @@ impl StatusResponse {
             // The token is new. If the upstream calls it invalid, the response is not about this repository.
             (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
             _ if self.body.is_page => Err(self.fault()),
+            _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
             (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(UpstreamMiss::Denied),
             (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(UpstreamMiss::NotFound),
             (StatusCode::UNAUTHORIZED, Some(Challenge::Basic)) if signed_in => Ok(UpstreamMiss::Denied),
@@ -90,6 +93,8 @@ impl StatusResponse {
     /// What the response of a token endpoint means, if the password is right.
     pub(super) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
         match self.status {
+            _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
+            StatusCode::NOT_FOUND if self.has_code(&["NAME_UNKNOWN"]) => Ok(UpstreamMiss::NotFound),
             _ if !self.has_code(&NO_ACCESS) && !self.has_code(&UNKNOWN) => Err(self.fault()),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if !signed_in => Ok(UpstreamMiss::TokenDenied),
             StatusCode::UNAUTHORIZED => Ok(UpstreamMiss::Denied),
@@ -115,7 +120,7 @@ impl StatusResponse {
     pub(super) fn is_from_registry(&self) -> bool {
         match self.status {
             StatusCode::NOT_FOUND => !self.body.is_page && (self.has_api_version || self.has_code(&UNKNOWN)),
-            status => status == StatusCode::UNAUTHORIZED && self.challenge.is_some(),
+            status => self.is_impossible_name() || (status == StatusCode::UNAUTHORIZED && self.challenge.is_some()),
         }
     }
 
@@ -123,6 +128,17 @@ impl StatusResponse {
     pub(super) fn may_refuse_password(&self) -> bool {
         matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
             && (!self.body.is_page || self.challenge.is_some())
+    }
+
+    pub(super) fn is_page(&self) -> bool {
+        self.body.is_page
+    }
+
+    /// Artifact Registry requires three segments in a name, and Harbor two. Harbor says so in its message only.
+    fn is_impossible_name(&self) -> bool {
+        let is_of_harbor = self.body.is_of_api && self.body.message.contains("invalid repository name");
+        self.status == StatusCode::BAD_REQUEST
+            && (self.has_code(&IMPOSSIBLE) || self.has_code(&UNKNOWN) || is_of_harbor)
     }
 
     fn has_code(&self, codes: &[&str]) -> bool {
@@ -223,9 +239,10 @@ impl ErrorBody {
 /// Whether a failed HEAD request is inconclusive. Some registries do not support HEAD, and the reason of a refusal is
 /// in the body, which HEAD does not have. The caller then sends a GET.
 pub(super) fn is_head_inconclusive(fault: &UpstreamFault) -> bool {
-    let inconclusive = [StatusCode::METHOD_NOT_ALLOWED, StatusCode::NOT_IMPLEMENTED, StatusCode::FORBIDDEN];
     match fault {
-        UpstreamFault::Status { status, .. } => inconclusive.contains(status),
+        UpstreamFault::Status { status, .. } => {
+            status.is_client_error() && *status != StatusCode::NOT_FOUND || *status == StatusCode::NOT_IMPLEMENTED
+        }
         UpstreamFault::Denied(_) => true,
         _ => false,
     }

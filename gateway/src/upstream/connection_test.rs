@@ -1,8 +1,8 @@
 //! Connection test: checks whether the gateway can sign in to an upstream with an address and a password that a user
 //! has just entered.
 //!
-//! The test works like `docker login`. It requests `/v2/`, answers the challenge at the token endpoint, and requests
-//! `/v2/` again. It requests no image, so that a missing one is not mistaken for a wrong password. It uses neither the
+//! The test works like `docker login`. It requests `/v2/`, and answers the challenge: at the token endpoint, or by requesting
+//! `/v2/` with the password. It requests no image, so that a missing one is not mistaken for a wrong password. It uses neither the
 //! token cache nor the circuit breakers, because only the upstream's current answer counts.
 
 use std::time::Duration;
@@ -61,14 +61,18 @@ async fn sign_in_once(client: &UpstreamClient, view: &UpstreamView, deadline: &D
         return Err(UpstreamFault::CredentialsSealed(reason.clone()));
     }
     let Some(challenge) = ping(client, view, None, deadline).await? else { return Ok(()) };
-    // Registries decide for each image whether anonymous clients may pull it.
-    let is_anonymous = matches!(view.sign_in, UpstreamCredentials::Anonymous);
+    let refused = Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None));
     // The upstream's credentials are not for the target of a redirect.
-    if challenge.is_own
-        && let UpstreamAnswer::Here(sent) = client.tokens.answer(view, &challenge, "", None, deadline).await?
-        && (is_anonymous || ping(client, view, Some(&sent), deadline).await?.is_none())
-    {
-        return Ok(());
+    if !challenge.is_own {
+        return refused;
     }
-    Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None))
+    match client.tokens.answer(view, &challenge, "", None, deadline).await? {
+        // A token need not be valid for `/v2/`, so only a password is checked there.
+        UpstreamAnswer::Here(sent)
+            if sent.is_password() && ping(client, view, Some(&sent), deadline).await?.is_some() =>
+        {
+            refused
+        }
+        _ => Ok(()),
+    }
 }

@@ -9,7 +9,7 @@
 //! Until credentials have been accepted once, requests with the password run one at a time, both to token endpoints
 //! and, with Basic authentication, to the registry itself. A wrong password then costs two failed sign-ins, however many
 //! pulls need it. After that, four run concurrently, and one more after each that is accepted. So the start of a fleet
-//! is soon fast. After a quiet time it is four again, so that a password change at the registry costs at most five
+//! is soon fast. After a quiet time it is four again, so that a password change at the registry costs at most six
 //! failed sign-ins, except in the middle of such a start. Changed credentials have another [`SourceId`] and start as
 //! untried. A pause ends early if a sign-in works at any gateway, or if the upstream is saved again.
 

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::image::{RepositoryName, Tag};
+use roadstead_proto::domain::image::{Reference, RepositoryName, Tag};
 use roadstead_proto::domain::media::OCI_INDEX;
+use roadstead_proto::offload::offload;
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -18,9 +19,9 @@ use super::classify::web_page;
 use super::client::UpstreamClient;
 use super::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use super::http_exchange::HttpResponse;
-use super::link;
-use super::request::UpstreamRequest;
-use super::sign_in::ping;
+use super::manifest_requests::{self, FetchedManifest};
+use super::request::{Purpose, UpstreamRequest};
+use super::{link, referrers_index};
 use crate::buffers::Buffer;
 use crate::meta::snapshot::UpstreamView;
 use crate::upstream::deadline::Deadline;
@@ -33,15 +34,6 @@ const TAGS_MAX: usize = 200_000;
 const LISTING_PAGES_MAX: usize = 200;
 /// Largest list, all pages together. 100,000 tags of 40 characters are 4 MiB.
 const LISTING_MAX_BYTES: u64 = 8 * 1024 * 1024;
-
-/// The answer of an upstream's referrers API.
-#[derive(Debug, Clone)]
-pub enum ReferrersAnswer {
-    /// The unchanged pages of the list; each is an image index.
-    Listed(Vec<Bytes>),
-    /// The upstream has no such API. It may list referrers under the fallback tag.
-    Unsupported,
-}
 
 #[derive(Deserialize)]
 struct TagPage {
@@ -130,61 +122,86 @@ pub async fn tags(
     let mut tags = Vec::new();
     let mut total_bytes = 0;
     let mut visited = VisitedPages::default();
-    let mut query = visited.visit(format!("n={}", TAGS_PAGE))?;
+    let mut query = Some(visited.visit(format!("n={}", TAGS_PAGE))?);
     loop {
         let mut request = UpstreamRequest::get("tags_list", repository, "tags/list".to_owned(), deadline);
-        request.query = Some(query);
-        let response = match request.send(client, view).await? {
-            UpstreamAnswer::Here(response) => response,
-            UpstreamAnswer::NotHere(_) if total_bytes > 0 => return Err(bad_link("its page is missing")),
-            UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+        request.purpose = Purpose::Optional;
+        request.query = query.take();
+        let has_page_size = total_bytes == 0 && request.query.is_some();
+        let response = match request.send(client, view).await {
+            // The registry allows only smaller pages, and chooses their size itself.
+            Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. }) if has_page_size => continue,
+            Ok(UpstreamAnswer::Here(response)) => response,
+            Ok(UpstreamAnswer::NotHere(_)) if total_bytes > 0 => return Err(bad_link("its page is missing")),
+            Ok(UpstreamAnswer::NotHere(not_here)) => return Ok(UpstreamAnswer::NotHere(not_here)),
+            Err(fault) => return Err(fault),
         };
         let next = link::next(&response.headers).map_err(bad_link)?;
         let body = page(response, client.buffer(view), &mut total_bytes, deadline).await?;
         tags.extend(read_tags(&body, tags.len())?);
         match next {
             None => return Ok(UpstreamAnswer::Here(tags)),
-            Some(next) => query = visited.visit(next)?,
+            Some(next) => query = Some(visited.visit(next)?),
         }
     }
 }
 
-/// The referrers of a manifest, by the referrers API.
+/// The referrers of a manifest as one image index: by the referrers API, else by the fallback tag. "Not here" if there are none.
 pub async fn referrers(
     client: &UpstreamClient,
     view: &UpstreamView,
     repository: &RepositoryName,
     subject: &Digest,
     deadline: &Deadline,
-) -> Result<UpstreamAnswer<ReferrersAnswer>, UpstreamFault> {
+) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
+    let mut pages = referrers_by_api(client, view, repository, subject, deadline).await?;
+    if pages.is_empty() {
+        let tag = Reference::Tag(Tag::referrers_fallback(subject));
+        match manifest_requests::get(client, view, repository, &tag, deadline).await? {
+            UpstreamAnswer::Here(index) => pages.push(index.bytes),
+            miss @ UpstreamAnswer::NotHere(_) => return Ok(miss),
+        }
+    }
+    // This may parse megabytes of JSON.
+    let index = offload(move || referrers_index::of_pages(&pages)).await.ok().and_then(Result::ok);
+    let invalid =
+        || UpstreamFault::BadAnswer("the list of referrers is not an image index of at most 4 MiB".to_owned());
+    let Some(bytes) = index.ok_or_else(invalid)? else { return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) };
+    let media_type = OCI_INDEX.parse().expect("a valid media type");
+    Ok(UpstreamAnswer::Here(FetchedManifest { digest: Digest::sha256(&bytes), bytes, media_type, etag: None }))
+}
+
+/// The pages of the list. Empty if the upstream has no referrers API.
+async fn referrers_by_api(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    subject: &Digest,
+    deadline: &Deadline,
+) -> Result<Vec<Bytes>, UpstreamFault> {
     let mut pages = Vec::new();
     let mut total_bytes = 0;
     let mut visited = VisitedPages::default();
     let mut query: Option<String> = None;
     loop {
         let mut request = UpstreamRequest::get("referrers", repository, format!("referrers/{subject}"), deadline);
+        request.purpose = Purpose::Optional;
         request.query = query;
         request.headers.insert(ACCEPT, HeaderValue::from_static(OCI_INDEX));
         let response = match request.send(client, view).await {
             Ok(UpstreamAnswer::Here(response)) if !pages.is_empty() || is_index(&response) => response,
             Ok(_) if !pages.is_empty() => return Err(bad_link("its page is missing")),
-            Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) => break,
-            Ok(UpstreamAnswer::NotHere(not_here)) => return Ok(UpstreamAnswer::NotHere(not_here)),
             Err(fault) if !pages.is_empty() || !is_unsupported(&fault) => return Err(fault),
-            // Either the path is unknown, or a proxy answers everything.
-            _ => {
-                deadline.limit(ping(client, view, None, deadline)).await??;
-                break;
-            }
+            // If a proxy gives this answer to everything, the request for the fallback tag fails.
+            _ => return Ok(pages),
         };
         let next = link::next(&response.headers).map_err(bad_link)?;
         pages.push(page(response, client.buffer(view), &mut total_bytes, deadline).await?);
         match next {
-            None => return Ok(UpstreamAnswer::Here(ReferrersAnswer::Listed(pages))),
+            None => return Ok(pages),
             Some(next) => query = Some(visited.visit(next)?),
         }
     }
-    Ok(UpstreamAnswer::Here(ReferrersAnswer::Unsupported))
 }
 
 /// Reads one page, within the remaining size limit of the list.
@@ -208,7 +225,7 @@ async fn page(
 fn is_unsupported(fault: &UpstreamFault) -> bool {
     match fault {
         UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status) => {
-            matches!(status.as_u16(), 400 | 404 | 405 | 406 | 501)
+            matches!(status.as_u16(), 400..=406 | 410 | 501)
         }
         _ => *fault == web_page(),
     }

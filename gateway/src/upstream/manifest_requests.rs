@@ -13,7 +13,7 @@ use super::classify::is_head_inconclusive;
 use super::client::UpstreamClient;
 use super::error::{UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
 use super::headers::header;
-use super::request::UpstreamRequest;
+use super::request::{Purpose, UpstreamRequest};
 use crate::content_headers::DOCKER_CONTENT_DIGEST;
 use crate::manifest;
 use crate::meta::snapshot::UpstreamView;
@@ -52,9 +52,7 @@ pub async fn get(
     reference: &Reference,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
-    let mut request = UpstreamRequest::get("manifest_get", repository, format!("manifests/{reference}"), deadline);
-    request.headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
-    let response = match request.send(client, view).await? {
+    let response = match request("manifest_get", repository, reference, deadline).send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
     };
@@ -111,9 +109,8 @@ pub async fn head(
     reference: &Reference,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<ManifestHead>, UpstreamFault> {
-    let mut request = UpstreamRequest::get("manifest_head", repository, format!("manifests/{reference}"), deadline);
+    let mut request = request("manifest_head", repository, reference, deadline);
     request.method = Method::HEAD;
-    request.headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
     match request.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => {
             let digest = header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());
@@ -125,6 +122,20 @@ pub async fn head(
         }
         Err(fault) => Err(fault),
     }
+}
+
+fn request<'a>(
+    kind: &'static str,
+    repository: &'a RepositoryName,
+    reference: &Reference,
+    deadline: &'a Deadline,
+) -> UpstreamRequest<'a> {
+    let mut request = UpstreamRequest::get(kind, repository, format!("manifests/{reference}"), deadline);
+    request.headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
+    if reference.tag().is_some_and(|tag| tag.subject().is_some()) {
+        request.purpose = Purpose::Optional;
+    }
+    request
 }
 
 fn etag(headers: &HeaderMap) -> Option<String> {

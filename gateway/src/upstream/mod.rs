@@ -17,7 +17,7 @@
 //! | [`deadline`] | the remaining time of a request, without its waits in this gateway; the half of it that one of several upstreams gets |
 //! | [`forbidden_address`] | the error text for an address that is closed to upstreams |
 //! | [`client`] | what all requests share; limits on concurrent requests by group |
-//! | `request` | one request for content, with its redirects and repetitions |
+//! | `request` | one request for content, with its redirects and repetitions; which faults count against the upstream |
 //! | `sign_in` | when the gateway signs in, how long a challenge is kept, and which responses are checked at `/v2/` |
 //! | `headers` | headers that several kinds of responses share |
 //! | `redirect` | which redirects are followed: never from https to http |
@@ -30,8 +30,9 @@
 //! | `traffic` | what a request adds to the traffic over time: faults, bytes, waiting time, the account of a manifest download |
 //! | `last_failure` | which faults commands show as the failure of an upstream, and for how long (pure) |
 //! | [`manifest_requests`] | requests for manifests: digest check, responses that are no manifest |
-//! | [`blob_requests`] | requests for blobs: resumed ranges, the size behind a redirect, blobs that are manifests |
-//! | [`listing`] | requests for tags and referrers: most tags, pages and bytes |
+//! | [`blob_requests`] | requests for blobs: resumed ranges, probes without a download, blobs that are manifests |
+//! | [`listing`] | requests for tags and referrers: most tags, pages and bytes; the fallback tag |
+//! | `referrers_index` | merges lists of referrers: duplicates, and the filter by artifact type (pure) |
 //! | [`connection_test`] | the connection test for an upstream's address and password: its steps and time limit |
 //! | `link` | finds the next page of a list in `Link` (pure) |
 //! | [`error`] | every kind of "not here" and of fault, with its text, metric label and `Retry-After` |
@@ -65,6 +66,7 @@ pub mod network;
 pub mod proxy;
 pub mod rate_limit;
 mod redirect;
+pub(crate) mod referrers_index;
 mod replaceable_exchange;
 mod request;
 mod sign_in;

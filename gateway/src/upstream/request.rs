@@ -12,7 +12,7 @@ use roadstead_proto::trace;
 
 use super::body::TrackedBody;
 use super::circuit_breakers::Circuit;
-use super::classify::{StatusResponse, check_content, is_broken_link};
+use super::classify::{StatusResponse, check_content, is_broken_link, web_page};
 use super::client::{Hop, UpstreamClient};
 use super::credential_guard::UpstreamAccount;
 use super::deadline::Deadline;
@@ -28,9 +28,22 @@ use crate::steps;
 
 type RequestResult = Result<UpstreamAnswer<HttpResponse>, UpstreamFault>;
 
+/// What a failed request says about its upstream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A request of every pull. Its faults count for the circuit breaker.
+    Pull,
+    /// Lists and signatures. Registries that serve images well answer these in odd ways, so only their own 429 counts.
+    Optional,
+    /// A request that docker and containerd do not send, and that only saves work. Nothing counts, and a refusal of a HEAD is not
+    /// checked: the caller continues with a request that they do send.
+    Probe,
+}
+
 pub(super) struct UpstreamRequest<'a> {
     /// Label in metrics.
     kind: &'static str,
+    pub(super) purpose: Purpose,
     pub(super) method: Method,
     repository: &'a RepositoryName,
     /// Path after the repository: `manifests/latest`.
@@ -39,8 +52,6 @@ pub(super) struct UpstreamRequest<'a> {
     pub(super) query: Option<String>,
     pub(super) headers: HeaderMap,
     deadline: &'a Deadline,
-    /// Returns a redirect as the result. A redirect does not prove that its target exists; that takes another request.
-    pub(super) stop_at_redirect: bool,
 }
 
 impl<'a> UpstreamRequest<'a> {
@@ -52,11 +63,24 @@ impl<'a> UpstreamRequest<'a> {
     ) -> Self {
         // Digests cover the bytes as they are stored.
         let headers = HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("identity"))]);
-        Self { kind, method: Method::GET, repository, path, query: None, headers, deadline, stop_at_redirect: false }
+        Self { kind, purpose: Purpose::Pull, method: Method::GET, repository, path, query: None, headers, deadline }
     }
 
     fn is_blob(&self) -> bool {
         self.path.starts_with("blobs/")
+    }
+
+    fn is_head_probe(&self) -> bool {
+        self.purpose == Purpose::Probe && self.method == Method::HEAD
+    }
+
+    fn counts_against_upstream(&self, fault: &UpstreamFault) -> bool {
+        match self.purpose {
+            // After a full queue, the request was not sent.
+            Purpose::Pull => *fault != UpstreamFault::QueueFull,
+            Purpose::Optional => matches!(fault, UpstreamFault::RateLimited { .. }),
+            Purpose::Probe => false,
+        }
     }
 
     /// Sends the request and counts its outcome.
@@ -67,9 +91,7 @@ impl<'a> UpstreamRequest<'a> {
         let name = &view.upstream.settings.name;
         trace::step(|| steps::asked(name));
         let admitted = client.breakers.admit(view, circuit, subject, is_resume, client.clock.monotonic());
-        let initiator = self.deadline.initiator();
-        let is_for_report = self.kind == "tags_list" && initiator.registry.is_none();
-        let counter = client.counter(view, &initiator);
+        let counter = client.counter(view, &self.deadline.initiator());
         let breaker_guard = admitted.inspect_err(|fault| {
             counter.paused();
             trace::step(|| fault.step(name));
@@ -83,12 +105,9 @@ impl<'a> UpstreamRequest<'a> {
         }
         counter.answered(self.kind, &mut answer, waited);
         match &mut answer {
-            // The request was not sent, so it says nothing about the upstream.
-            Err(UpstreamFault::QueueFull) => drop(breaker_guard),
-            // A report must not pause the pulls from an upstream, unless the upstream requests that.
-            Err(fault) if is_for_report && !matches!(fault, UpstreamFault::RateLimited { .. }) => drop(breaker_guard),
-            // The body of a blob may take hours, and its readers handle its faults. Any other GET ends with its body.
-            Ok(UpstreamAnswer::Here(response)) if !self.is_blob() && self.method == Method::GET => {
+            Err(fault) if !self.counts_against_upstream(fault) => drop(breaker_guard),
+            // The body of a blob may take hours, and its readers handle its faults. The GET of a manifest ends with its body.
+            Ok(UpstreamAnswer::Here(response)) if self.kind == "manifest_get" && self.purpose == Purpose::Pull => {
                 let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
                 let deadline = self.deadline.clone();
                 response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
@@ -99,6 +118,7 @@ impl<'a> UpstreamRequest<'a> {
             Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
             // `ask_in_order` adds this step, also for an answer that is remembered.
             Ok(UpstreamAnswer::NotHere(_)) => {}
+            Err(_) if self.purpose == Purpose::Probe => {}
             Err(fault) => trace::step(|| fault.step(name)),
         }
         let outcome = match &answer {
@@ -126,7 +146,7 @@ impl<'a> UpstreamRequest<'a> {
         let sign_in = SignIn { client, view, repository, deadline: self.deadline };
         let mut next = NextRequest {
             original: self,
-            authorization: sign_in.by_last_challenge().await?,
+            authorization: sign_in.by_last_challenge(&url).await?,
             sign_in,
             account: UpstreamAccount::of(view),
             method: self.method.clone(),
@@ -138,10 +158,15 @@ impl<'a> UpstreamRequest<'a> {
             let status = response.status;
             if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
                 next.accepted(&response)?;
-                if !is_redirect(status) || self.stop_at_redirect {
+                // Signed URLs do not accept HEAD.
+                if !is_redirect(status) || self.is_head_probe() {
                     return Ok(UpstreamAnswer::Here(response));
                 }
                 next.redirected(&response)?;
+                // GHCR has no referrers API, and sends the paths that it does not know to a web site.
+                if self.kind == "referrers" && !next.chain.url.path().contains("/referrers/") {
+                    return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+                }
             } else if let Some(miss) = next.refused(response, password_slot).await? {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
@@ -192,7 +217,7 @@ impl NextRequest<'_> {
 
     /// Checks the type of the content, and notes that the credentials work.
     fn accepted(&self, response: &HttpResponse) -> Result<(), UpstreamFault> {
-        let SignIn { client, view, repository, .. } = self.sign_in;
+        let SignIn { client, repository, .. } = self.sign_in;
         // A blob store may guess the type of a blob. Its size and digest are checked.
         if response.status == StatusCode::OK && (self.is_own() || self.original.kind != "blob_get") {
             check_content(&response.headers)?;
@@ -200,7 +225,7 @@ impl NextRequest<'_> {
         if self.sends_password() {
             client.guard.record_accepted(&self.account);
         }
-        if self.is_own() && self.authorization.is_some() && view.upstream.settings.credentials.is_some() {
+        if self.is_own() && self.authorization.is_some() {
             client.guard.record_repository(&self.account, repository);
         }
         Ok(())
@@ -229,13 +254,18 @@ impl NextRequest<'_> {
         let header = sent.map(|sent| &sent.header);
         let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
 
+        // ECR Public answers each HEAD of a blob with 401, and Harbor with 404. That is no reason to doubt the sign-in.
+        if self.original.is_head_probe() && (sent.is_some() || response.challenge.is_none()) {
+            return Ok(Some(UpstreamMiss::NotFound));
+        }
+
         // Answer a challenge.
         if let Some(challenge) =
             self.sign_in.next_challenge(&response, server, self.is_own(), sent, self.sign_ins).await?
         {
             // Signing in takes time and a slot of its own.
             drop(password_slot);
-            return match self.sign_in.by_challenge(&challenge, sent).await? {
+            return match self.sign_in.by_challenge(&challenge, &self.chain.url, sent).await? {
                 UpstreamAnswer::Here(authorization) => {
                     self.authorization = Some(authorization);
                     self.sign_ins += 1;
@@ -263,6 +293,12 @@ impl NextRequest<'_> {
         if is_broken_blob_link || (self.chain.is_redirected() && is_unproven_404) {
             return Err(UpstreamFault::RedirectTarget(response.status));
         }
-        self.sign_in.check_miss(&response, sent).await.map(Some)
+        match self.sign_in.check_miss(&response, sent).await {
+            // The limit of another host is not that of the upstream.
+            Err(UpstreamFault::RateLimited { .. }) if !self.is_own() && self.original.purpose != Purpose::Pull => {
+                Err(if response.is_page() { web_page() } else { UpstreamFault::RedirectTarget(response.status) })
+            }
+            miss => miss.map(Some),
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use http::{HeaderMap, Method, StatusCode};
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
+use url::Url;
 
 use super::challenge::{Challenge, SentChallenge};
 use super::classify::{StatusResponse, is_refusal};
@@ -38,9 +39,9 @@ impl SignIn<'_> {
     }
 
     /// Answers the last challenge of the repository, so that the request needs no 401 first.
-    pub(super) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
+    pub(super) async fn by_last_challenge(&self, url: &Url) -> Result<Option<Authorization>, UpstreamFault> {
         let Some(challenge) = self.client.challenges.get(&self.key()) else { return Ok(None) };
-        match self.by_challenge(&challenge, None).await {
+        match self.by_challenge(&challenge, url, None).await {
             Ok(UpstreamAnswer::Here(authorization)) => Ok(Some(authorization)),
             // The token endpoint may have moved, or the whole registry is blocked. Its own response shows which.
             Ok(UpstreamAnswer::NotHere(_))
@@ -51,15 +52,16 @@ impl SignIn<'_> {
         }
     }
 
-    /// Answers a challenge, and remembers it as long as that works.
+    /// Answers a challenge for the request of `url`, and remembers it as long as that works.
     pub(super) async fn by_challenge(
         &self,
         challenge: &SentChallenge,
+        url: &Url,
         refused: Option<&Authorization>,
     ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
         let challenges = &self.client.challenges;
         let key = self.key();
-        let scope = format!("repository:{}:pull", self.repository);
+        let scope = challenge.challenge.scope_for(self.repository.as_str(), url.path());
         let answer = self.client.tokens.answer(self.view, challenge, &scope, refused, self.deadline).await;
         match &answer {
             _ if !challenge.is_own => {}
@@ -81,11 +83,15 @@ impl SignIn<'_> {
         sign_ins: usize,
     ) -> Result<Option<SentChallenge>, UpstreamFault> {
         let is_outdated = sent.is_some_and(|token| self.is_outdated(token, response.status));
+        // The token may be for another kind of request, or for the repository before a redirect.
+        let asks_for_more = |new: &Challenge| sent.is_some_and(|sent| sent.answers.challenge.scope() != new.scope());
         Ok(match response.challenge.clone().filter(|_| response.status == StatusCode::UNAUTHORIZED) {
             _ if sign_ins > 1 => None,
             Some(Challenge::Basic) if sent.is_some_and(Authorization::is_password) => None,
             // A fresh token that is invalid was revoked in the meantime.
-            Some(challenge) if sign_ins == 0 || is_outdated || challenge.is_invalid_token() => {
+            Some(challenge)
+                if sign_ins == 0 || is_outdated || challenge.is_invalid_token() || asks_for_more(&challenge) =>
+            {
                 Some(SentChallenge { challenge, server, is_own, is_hidden: false })
             }
             // Registries that hide private repositories from anonymous clients send a challenge only at `/v2/`.
@@ -140,16 +146,15 @@ impl SignIn<'_> {
         // If `/v2/` is open to all, it accepts a wrong password too.
         if status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none() {
             let refused = UpstreamFault::CredentialsRefused(status);
-            let known =
-                client.guard.known_repositories(&UpstreamAccount::of(view)).find(|known| known != self.repository);
-            let url = view.upstream.settings.url.api(&format!("{}/tags/list", known.ok_or(refused.clone())?));
-            let hop = Hop { method: Method::GET, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
-            // Not every registry lists tags.
-            if !matches!(
-                client.send(view, hop, Some(password), deadline).await?.status,
-                StatusCode::OK | StatusCode::NOT_FOUND
-            ) {
-                return Err(refused);
+            let known = client.guard.known_repositories(&UpstreamAccount::of(view));
+            let known = known.min_by_key(|known| known == self.repository).ok_or(refused.clone())?;
+            let url = view.upstream.settings.url.api(&format!("{known}/manifests/latest"));
+            let hop =
+                Hop { method: Method::HEAD, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
+            match client.send(view, hop, Some(password), deadline).await?.status.as_u16() {
+                200..=399 | 404 => {}
+                401 | 403 => return Err(refused),
+                _ => return Err(UpstreamFault::of_status(status, None)),
             }
         }
         Ok(())

@@ -34,6 +34,9 @@ use crate::upstream::forbidden_address::ReferredBy;
 /// Lifetime of a token if the response names none (token specification).
 const TOKEN_DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 
+/// The scope of a connection test, if the token endpoint requires one. It has enough segments for every registry.
+const TEST_SCOPE: &str = "repository:roadstead/connection/test:pull";
+
 /// Largest response of a token endpoint. Real ones have 1 to 8 KiB.
 const ANSWER_MAX_BYTES: u64 = 256 * 1024;
 
@@ -198,7 +201,7 @@ impl UpstreamTokens {
         let ca = settings.ca.clone();
         let fetch = TokenFetch { tokens, key, registry, referred_by: sent.server, credentials, ca, account };
         if scope.is_empty() {
-            return Ok(UpstreamAnswer::Here(fresh(fetch.without_repository().await?)));
+            return Ok(fetch.without_repository().await?.map(fresh));
         }
         let flight = self.flights.run(fetch.key.clone(), move || async move {
             // Held until the outcome is recorded, even if no client waits for it any more.
@@ -236,38 +239,49 @@ impl TokenFetch {
             }
             Err(response) => {
                 if signed_in && response.may_refuse_password() {
-                    guard.check_password(&self.account, self.check_password()).await?;
+                    match guard.check_password(&self.account, async { self.without_repository().await.map(drop) }).await
+                    {
+                        // The check has failed for a reason of its own, which is no outage.
+                        Err(UpstreamFault::Status { .. }) => return Err(response.fault()),
+                        checked => checked?,
+                    }
                 }
                 response.of_token_endpoint(signed_in).map(UpstreamAnswer::NotHere)
             }
         }
     }
 
-    /// Signs in without the repository. Some endpoints forbid that whatever the password is.
-    async fn check_password(&self) -> Result<(), UpstreamFault> {
-        let checked = self.without_repository().await.map(drop);
-        let mut known =
-            self.tokens.guard.known_repositories(&self.account).map(|known| format!("repository:{known}:pull"));
-        if let Err(UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN)) = checked
-            && let Some(scope) = known.find(|scope| *scope != self.key.scope)
-            && self.request(&scope).await?.is_ok()
-        {
-            return Ok(());
-        }
-        checked
-    }
-
-    /// Fetches a token for which only the password counts, as `docker login` does.
-    async fn without_repository(&self) -> Result<HeaderValue, UpstreamFault> {
-        let response = match self.request("").await? {
-            Ok((header, _)) => return Ok(header),
+    /// Fetches a token for which only the password counts: without a scope, as `docker login` does. Some endpoints refuse that
+    /// whatever the password is, so another repository gets the last word. A connection test invents one if none is known.
+    async fn without_repository(&self) -> TokenFetchResult {
+        let is_test = self.key.scope.is_empty();
+        let first = match self.request("").await? {
+            Ok((header, _)) => return Ok(UpstreamAnswer::Here(header)),
             Err(response) => response,
         };
+        let known = self.tokens.guard.known_repositories(&self.account).map(|known| format!("repository:{known}:pull"));
+        let mut scopes = known.chain(is_test.then(|| TEST_SCOPE.to_owned()));
+        let second = match scopes.find(|scope| *scope != self.key.scope) {
+            Some(scope) if first.status != StatusCode::TOO_MANY_REQUESTS => match self.request(&scope).await? {
+                Ok((header, _)) => return Ok(UpstreamAnswer::Here(header)),
+                Err(response) => Some(response),
+            },
+            _ => None,
+        };
+        let last = second.as_ref().unwrap_or(&first);
+        let signed_in = self.credentials.is_some();
+        let is_about_password = last.status == StatusCode::UNAUTHORIZED || (signed_in && first.may_refuse_password());
+        if !is_about_password
+            && is_test
+            && let Ok(miss) = last.of_token_endpoint(signed_in)
+        {
+            return Ok(UpstreamAnswer::NotHere(miss));
+        }
         // A registry that blocks this address forbids `/v2/` to anonymous clients too.
-        let is_blocked = response.status == StatusCode::FORBIDDEN
-            && self.send(self.registry.clone(), None).await.is_ok_and(|root| root.status == response.status);
-        let is_refused = self.credentials.is_some() && response.may_refuse_password() && !is_blocked;
-        Err(if is_refused { UpstreamFault::CredentialsRefused(response.status) } else { response.fault() })
+        let is_blocked = last.status == StatusCode::FORBIDDEN
+            && self.send(self.registry.clone(), None).await.is_ok_and(|root| root.status == last.status);
+        let is_refused = signed_in && is_about_password && last.may_refuse_password() && !is_blocked;
+        Err(if is_refused { UpstreamFault::CredentialsRefused(last.status) } else { last.fault() })
     }
 
     /// Requests a token. Returns it with its lifetime, or the response that came instead.
@@ -279,7 +293,9 @@ impl TokenFetch {
             return Err(foreign_realm(&url));
         }
         let service = self.key.service.as_deref().map(|service| ("service", service));
-        url.query_pairs_mut().extend_pairs(service).extend_pairs((!scope.is_empty()).then_some(("scope", scope)));
+        url.query_pairs_mut()
+            .extend_pairs(service)
+            .extend_pairs(scope.split_whitespace().map(|scope| ("scope", scope)));
         let response = self.send(url, self.credentials.as_ref()).await?;
         let buffer = Buffer::new(&self.tokens.buffers, BufferOwner::Group(self.account.group));
         // The body has a time limit too: all requests for this token wait for it, and a slow trickle of bytes never

@@ -89,7 +89,8 @@ fn request_counts(kind: &str, fault: Option<&UpstreamFault>, waited: Duration) -
         Some(UpstreamFault::QueueFull) => TrafficCounts::default(),
         Some(UpstreamFault::Paused { .. }) => TrafficCounts { paused_requests: 1, ..TrafficCounts::default() },
         None | Some(UpstreamFault::Denied(_) | UpstreamFault::Full(_)) => sent,
-        Some(fault) if kind.ends_with("_head") && is_head_inconclusive(fault) => sent,
+        Some(_) if matches!(kind, "blob_head" | "blob_probe") => sent,
+        Some(fault) if kind == "manifest_head" && is_head_inconclusive(fault) => sent,
         Some(_) => TrafficCounts { upstream_faults: 1, ..sent },
     }
 }

@@ -10,7 +10,7 @@
 
 mod platform;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::entry::{ContentKind, Descriptor, EntryRef};
-use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_proto::domain::image::{Reference, RepositoryName, Tag};
 use roadstead_proto::domain::image_reference::{ImageReference, ImageReferenceError};
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::object::ReferencedObject;
@@ -47,6 +47,8 @@ const QUIET_WAIT: Duration = Duration::from_secs(30);
 const ROOM_WAIT: Duration = Duration::from_secs(60);
 /// How often a download begins that could not be stored, because others took the room meanwhile.
 const ATTEMPTS: usize = 3;
+/// Largest blob of a signature or attestation. Larger referrers are converted images or archives of sources.
+const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 /// Concurrent downloads of one image.
 const DOWNLOADS: usize = 4;
 
@@ -94,6 +96,8 @@ pub enum WarmUpError {
     UnknownManifest(Digest),
     #[error("the upstream has not confirmed the tag, so the stored image may be outdated; `cache explain` shows why")]
     Unconfirmed,
+    #[error("the image is stored, but its signatures could not be fetched: {0}")]
+    Signatures(FetchError),
     #[error("{0} cannot be stored: the object store is full, is too small for it, or does not answer")]
     NotStored(Digest),
     #[error("deleted again to make room: the images take more than the storage budget")]
@@ -104,7 +108,7 @@ impl WarmUpError {
     /// The error with its cause. Only for the log and for admins.
     pub fn detail(&self) -> String {
         match self {
-            Self::Fetch(error) => error.detail(),
+            Self::Fetch(error) | Self::Signatures(error) => error.detail(),
             other => other.to_string(),
         }
     }
@@ -130,13 +134,14 @@ pub struct WarmImage {
 }
 
 struct ImageContent<'a> {
+    manifests: Vec<Digest>,
     blobs: Vec<Descriptor>,
     /// A requested platform that the image does not have.
     missing: Option<&'a Platform>,
 }
 
 impl WarmUp {
-    /// Checks the tag of an image with its upstream, and downloads its manifests, configurations and layers. Returns when all are
+    /// Checks the tag of an image with its upstream, and downloads its manifests, configurations, layers and signatures. Returns when all are
     /// stored.
     ///
     /// # Errors
@@ -155,7 +160,7 @@ impl WarmUp {
         self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
         // The image must not depend on the cache entries of another upstream.
         let permit = permit.registry().upstream(upstream).map_or_else(|| permit.clone(), |view| permit.at(view));
-        let ImageContent { blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
+        let ImageContent { manifests, blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
 
         let bytes = blobs.iter().map(|blob| blob.size).fold(0_u64, u64::saturating_add);
         let progress = |stored_bytes| WarmUpProgress { digest: manifest.digest, bytes, stored_bytes };
@@ -173,6 +178,9 @@ impl WarmUp {
         }
         if matches!(status, CacheStatus::Stale { .. }) {
             return Err(WarmUpError::Unconfirmed);
+        }
+        for subject in &manifests {
+            self.signatures(&permit, subject).await?;
         }
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
     }
@@ -224,8 +232,8 @@ impl WarmUp {
         image: &Manifest,
         platforms: &'a [Platform],
     ) -> Result<ImageContent<'a>, WarmUpError> {
-        let mut manifests = HashMap::from([(image.digest, image.clone())]);
-        let mut content = ImageContent { blobs: Vec::new(), missing: None };
+        let mut manifests = BTreeMap::from([(image.digest, image.clone())]);
+        let mut content = ImageContent { manifests: Vec::new(), blobs: Vec::new(), missing: None };
         let mut known_blobs = HashSet::new();
         for platform in platforms {
             let mut pending = vec![image.digest];
@@ -255,7 +263,36 @@ impl WarmUp {
                 content.missing.get_or_insert(platform);
             }
         }
-        Ok(content)
+        Ok(ImageContent { manifests: manifests.into_keys().collect(), ..content })
+    }
+
+    /// Fetches what a client asks for to verify a manifest, or the answer that there is none.
+    async fn signatures(&self, permit: &Permit, subject: &Digest) -> Result<(), WarmUpError> {
+        for tag in Tag::signatures(subject) {
+            match self.signature(permit, &tag).await {
+                Err(WarmUpError::Fetch(error)) if error.is_temporary() => return Err(WarmUpError::Signatures(error)),
+                // A client gets the same answer while the upstream works.
+                Ok(()) | Err(WarmUpError::Fetch(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn signature(&self, permit: &Permit, tag: &Tag) -> Result<(), WarmUpError> {
+        let tagged = self.resolver.checked_tag(permit, tag).await?.manifest.bytes;
+        let mut blobs = manifest::remote_blobs(&tagged);
+        for referrer in manifest::index_entries(&tagged).into_iter().take(MANIFESTS_MAX) {
+            match self.resolver.manifest(permit, &Reference::Digest(referrer.digest)).await {
+                // A fallback tag may list deleted manifests.
+                Err(FetchError::NotFound) => {}
+                found => blobs.extend(manifest::remote_blobs(&found?.manifest.bytes)),
+            }
+        }
+        for blob in blobs.iter().filter(|blob| blob.size <= SIGNATURE_MAX_BYTES) {
+            self.blob(permit, &blob.digest, blob.size, false, |_| ()).await?;
+        }
+        Ok(())
     }
 
     /// Whether an image that was downloaded has been deleted since. `false` if the metadata is unavailable.

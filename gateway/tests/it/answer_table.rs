@@ -40,6 +40,7 @@ fn tokens(to: To, login: Reply, token: Reply) -> Reply {
 const EXAMPLES: &[(&str, bool, Script)] = &[
     ("404 from the registry", false, |_, _| Pass),
     ("404 from the registry", false, |to, _| open(to, Text(404, "not found"))),
+    ("400 with the code `NAME_INVALID`", false, |to, _| open(to, Code(400, "NAME_INVALID"))),
     ("403 with the code `DENIED` to an anonymous", false, |to, _| open(to, Code(403, "DENIED"))),
     ("401 for this repository", false, |to, _| tokens(to, Issue("a"), Issue("a"))),
     ("401 for this repository", true, |to, _| tokens(to, Issue("a"), Code(401, "UNAUTHORIZED"))),
@@ -88,7 +89,7 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
     world.upstreams[1].push("a", "x", &Image::builder(1).layers(&[10]).build());
     let (_front, gateway) = Front::start(&world, script).await;
     let answer = world.get_url(&gateway.url(path)).await;
-    for other in ["b", "c", "d", "e"] {
+    for other in ["b", "c", "d", "e", "f"] {
         world.get_url(&gateway.url(&manifest(other, "x"))).await;
     }
     let means = match world.upstreams[1].counters().total() {

@@ -58,7 +58,11 @@ async fn a_running_download_requires_content_access() {
     let joins = world.begin(&blob("shares/it", layer)).await;
     world.upstream().release();
     assert_eq!(read(running).await.unwrap(), read(joins).await.unwrap());
-    assert_eq!(world.upstream().counters().blob_gets(layer), 1, "who has it too joins the download");
+    assert_eq!(
+        world.upstream().counters().bytes_of(layer),
+        layer_size(&secret),
+        "a repository that has it too joins the download"
+    );
     // The content access is kept after a restart, as if the image had been pulled.
     let mut world = world;
     world.restart().await;
@@ -82,8 +86,8 @@ async fn a_stored_blob_of_the_same_registry_costs_one_head() {
     }
     let counters = world.upstream().counters();
     assert_eq!(
-        (counters.blob_gets(layer), counters.of(Kind::BlobHead)),
-        (1, 2),
+        (counters.bytes_of(layer), counters.of(Kind::BlobHead)),
+        (layer_size(&shared), 2),
         "one HEAD per repository, no download"
     );
 }

@@ -319,7 +319,7 @@ async fn content_access_is_verified_before_following_for_another_repository() {
     assert_eq!(digest_of(&read(proven).await.unwrap()), digest);
     assert_eq!(digest_of(&read(leading).await.unwrap()), digest);
     let counters = world.upstream().counters();
-    assert_eq!(counters.blob_gets(digest), 1, "the bytes came once");
+    assert_eq!(counters.bytes_of(digest), layer(&image).size(), "the bytes came once");
     // The content access of both repositories is recorded: both are served without the upstream.
     for repository in ["a", "b"] {
         let path = blob(repository, digest);

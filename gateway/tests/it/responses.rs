@@ -98,11 +98,10 @@ async fn head_has_the_headers_of_get_and_downloads_no_blob() {
         assert_eq!(head.header("docker-content-digest"), image.digest());
         assert!(head.body.is_empty());
     }
-    // The size is known from the manifest, so the gateway sends no request.
-    let heads = world.upstream().counters().of(Kind::BlobHead);
+    // The manifest states the size, but only the upstream knows whether the layer still exists.
     assert_eq!(world.head(&blob("a/b", layer.digest())).await.header("content-length"), "70000");
     let counters = world.upstream().counters();
-    assert_eq!((counters.of(Kind::BlobHead), counters.blob_gets(layer.digest())), (heads, 0));
+    assert_eq!((counters.of(Kind::BlobHead), counters.blob_gets(layer.digest())), (2, 0));
 }
 
 #[tokio::test]

@@ -166,6 +166,19 @@ impl TagEntry {
         }
     }
 
+    /// The answer that there is no such signature tag, which the upstream has never delivered.
+    pub fn missing(upstream_epoch: Epoch) -> Self {
+        Self {
+            gone_since: Some(Timestamp(0)),
+            ..Self::confirmed(None, Digest::sha256(b""), upstream_epoch, Timestamp(0))
+        }
+    }
+
+    /// Whether this is a [`TagEntry::missing`].
+    pub fn is_missing(&self) -> bool {
+        self.gone_since.is_some() && self.created_at == Timestamp(0)
+    }
+
     /// Freshness at `now`. A `validity` of zero means forever (management contract: `cache_validity_hours` 0). `stale_if_error`
     /// counts from the end of the validity. An entry from the future is stale.
     pub fn freshness(&self, now: Timestamp, validity: Duration, stale_if_error: Duration) -> Freshness {

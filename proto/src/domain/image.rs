@@ -95,9 +95,46 @@ fn is_repository_name(text: &str) -> bool {
     previous == Previous::Word
 }
 
+/// The end of the tag under which Roadstead caches the list of referrers. Upstreams are never asked for it.
+const REFERRERS: &str = ".referrers";
+/// The ends of the tags of cosign's older scheme: signatures, attestations and bills of materials.
+const COSIGN: [&str; 3] = [".sig", ".att", ".sbom"];
+
+/// A *signature tag* is named after the digest of another manifest, its subject: `sha256-<hex>` for the fallback tag of referrers,
+/// or that with one of the ends above.
 impl Tag {
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The tag under which registries without the referrers API keep the list (distribution specification, "Referrers Tag Schema").
+    pub fn referrers_fallback(subject: &Digest) -> Self {
+        Self(format!("{}-{:.64}", subject.algorithm().name(), subject.hex()).into())
+    }
+
+    /// The tag under which the referrers of a manifest are cached. `None` if its digest is too long for a tag.
+    pub fn referrers(subject: &Digest) -> Option<Self> {
+        Self::signatures(subject).next()
+    }
+
+    /// All signature tags of a manifest.
+    pub fn signatures(subject: &Digest) -> impl Iterator<Item = Self> + use<> {
+        let start = format!("{}-{}", subject.algorithm().name(), subject.hex());
+        [REFERRERS, ""].into_iter().chain(COSIGN).filter_map(move |end| format!("{start}{end}").parse().ok())
+    }
+
+    /// The subject, if this is a signature tag.
+    pub fn subject(&self) -> Option<Digest> {
+        let (hex, end) = self.0.strip_prefix("sha256-")?.split_at_checked(64)?;
+        format!("sha256:{hex}").parse().ok().filter(|_| end.is_empty() || end == REFERRERS || COSIGN.contains(&end))
+    }
+
+    pub fn is_referrers(&self) -> bool {
+        self.0.ends_with(REFERRERS) && self.subject().is_some()
+    }
+
+    pub fn is_of_cosign(&self) -> bool {
+        COSIGN.iter().any(|end| self.0.ends_with(end)) && self.subject().is_some()
     }
 }
 

@@ -185,6 +185,9 @@ pub const TAG_VALIDITY_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 pub const STALE_IF_ERROR_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long "not here" is cached: a burst of jobs causes one request, and a newly pushed image is found soon.
 pub const NOT_HERE_TTL: Duration = Duration::from_secs(10);
+/// How long lists and signature tags are fresh. A job that asks in a loop causes one request a minute, and a pushed tag or signature
+/// shows up within a minute.
+pub const LIST_VALIDITY: Duration = Duration::from_secs(60);
 /// How long a failed revalidation is cached, so that an unreachable upstream causes one short wait and not one per pull.
 pub const FAULT_TTL: Duration = Duration::from_secs(5);
 /// Most negative answers that are cached (the two above), some 400 bytes each. Limited by count: in a flood of requests for

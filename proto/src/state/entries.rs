@@ -160,6 +160,8 @@ fn record_tag(
                     context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
                 }
                 store(context.rows, Table::Tags, &key, &tag_entry)?;
+            } else if tag.subject().is_some() {
+                store(context.rows, Table::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
             }
         }
         TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
@@ -172,6 +174,7 @@ fn record_tag(
             let confirmed = TagEntry::confirmed(current.as_ref(), *digest, upstream.epoch, now);
             let tag_entry = TagEntry { checked_at, upstream_etag: upstream_etag.clone(), ..confirmed };
             store(context.rows, Table::Tags, &key, &tag_entry)?;
+            context.rows.delete(Table::MissingSignatures, &key)?;
             if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
                 context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
             }

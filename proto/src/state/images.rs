@@ -77,9 +77,13 @@ impl RepositoryImages {
         Ok(images)
     }
 
-    /// The content of the tags that `selects` accepts.
+    /// The content of the tags that `selects` accepts, with its signatures.
     pub(super) fn content_of_tags(&self, selects: impl Fn(&Tag) -> bool) -> HashSet<Digest> {
-        self.content(self.tags.iter().filter(|(tag, _)| selects(tag)).map(|(_, digest)| *digest), None)
+        let of = |selects: &dyn Fn(&Tag) -> bool| {
+            self.content(self.tags.iter().filter(|(tag, _)| selects(tag)).map(|(_, digest)| *digest), None)
+        };
+        let images = of(&selects);
+        &images | &of(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)))
     }
 
     /// These digests, and all that they name, but not what `deleted` names.

@@ -3,7 +3,7 @@
 //! A client that already has the layers of an image does not request them again, and a client that has the whole image only sends
 //! a HEAD request for its tag. Neither is a download, but the whole image has to stay in the cache: the next client may need all
 //! of it while the upstream is unavailable. So when a tag or manifest is requested, [`record_request`] records a use of everything
-//! that it names, from an index down to the layers: once per image in [`limits::LAST_USED_INTERVAL`], or more often if unused images
+//! that it names, from an index down to the layers, and of its signatures: once per image in [`limits::LAST_USED_INTERVAL`], or more often if unused images
 //! are evicted soon. Cleanups then decide by [`at`], for one entry at a time.
 //!
 //! Invariant: according to [`at`], the content of a manifest was used at least as recently as the manifest itself. A recorded
@@ -18,7 +18,7 @@ use super::table::{self, Table};
 use super::{ApplyError, Context, objects};
 use crate::domain::digest::Digest;
 use crate::domain::entry::{EntryRef, TagEntry, Touch, Usage};
-use crate::domain::image::Reference;
+use crate::domain::image::{Reference, Tag};
 use crate::domain::limits;
 use crate::domain::registry::{GroupId, RegionId};
 use crate::domain::row::{Children, LastNeeded};
@@ -131,7 +131,15 @@ fn record_image(
         if let Some(region) = region {
             objects::record_use(context, region, &digest, at)?;
         }
-        let named = children(context, &entry, &digest)?.map_or_else(Vec::new, |children| children.0);
+        let Some(Children(mut named)) = children(context, &entry, &digest)? else { continue };
+        for tag in Tag::signatures(&digest) {
+            let row: Option<TagEntry> =
+                load(context.rows, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, &tag))?;
+            if let Some(row) = row.filter(|row| row.gone_since.is_none()) {
+                record(context, &EntryRef { reference: Reference::Tag(tag), ..entry.clone() }, at, group)?;
+                named.push(row.digest);
+            }
+        }
         pending.extend(named.into_iter().map(|digest| {
             let reference = Reference::Digest(digest);
             (EntryRef { reference, ..entry.clone() }, digest)
@@ -216,10 +224,10 @@ pub(super) fn remove_group(
 /// When an entry was last downloaded, requested, or used through a manifest; if never, its creation time.
 pub(super) fn at(context: &Context<'_>, entry: &EntryRef, created_at: Timestamp) -> Result<Timestamp, ApplyError> {
     let recorded = row(context, entry)?.map_or(created_at, |row| row.at.max(created_at));
-    let recorded = match entry.reference {
+    let recorded = match &entry.reference {
+        Reference::Tag(tag) if tag.subject().is_none() => recorded,
         // Not every use is recorded.
-        Reference::Digest(_) => recorded.after(limits::LAST_USED_INTERVAL),
-        Reference::Tag(_) => recorded,
+        _ => recorded.after(limits::LAST_USED_INTERVAL),
     };
     let usage: Option<Usage> = load(context.rows, Table::Usage, &table::entry_key(entry))?;
     Ok(usage.map_or(recorded, |usage| usage.downloaded_at.max(recorded)))

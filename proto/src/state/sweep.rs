@@ -14,7 +14,7 @@ use super::{ApplyError, Context, entries, last_used, links, stories, tokens};
 use crate::domain::daily::Day;
 use crate::domain::entry::{EntryRef, Route, TagEntry, TagKey, Usage};
 use crate::domain::epoch::Epoch;
-use crate::domain::image::Reference;
+use crate::domain::image::{Reference, Tag};
 use crate::domain::limits;
 use crate::domain::outcome::Outcome;
 use crate::domain::principal::Token;
@@ -38,7 +38,7 @@ const RESERVED_TAG_KEPT: Duration = DAY.saturating_mul(400);
 const UNCACHED_USE_KEPT: Duration = DAY;
 
 /// In the order in which they are examined: routes and uses become obsolete with their tag.
-const TABLES: [Table; 13] = [
+const TABLES: [Table; 14] = [
     Table::DailyUses,
     Table::DayRows,
     Table::DailyTraffic,
@@ -52,6 +52,7 @@ const TABLES: [Table; 13] = [
     Table::Needs,
     Table::Deliveries,
     Table::Stories,
+    Table::MissingSignatures,
 ];
 
 /// The key of the one row of `Table::Sweep`.
@@ -193,6 +194,16 @@ impl Sweep {
                     entries::remove(context, &entry, &self.links)?;
                 }
                 is_obsolete
+            }
+            Table::MissingSignatures => {
+                let entry = parsed(table::entry_of_tag_key(key))?;
+                let subject =
+                    entry.reference.tag().and_then(Tag::subject).ok_or_else(|| RowsError::invalid_key(table))?;
+                !exists(
+                    context,
+                    Table::ContentAccess,
+                    &table::content_key(entry.upstream, &entry.repository, &subject),
+                )?
             }
             Table::Routes => {
                 // The key of a tag is that of its route, with the upstream in place of the registry.

@@ -373,6 +373,29 @@ fn an_image_that_was_pulled_slowly_is_evicted_as_a_whole() {
 }
 
 #[test]
+fn a_signature_stays_as_long_as_its_image_is_used_or_protected() {
+    for is_protected in [false, true] {
+        let (mut world, upstream) = indexed();
+        world.pull_image(upstream, "a", b"manifest", b"layer");
+        let signature = tag(upstream, "a", &format!("sha256-{}.sig", Digest::sha256(b"manifest").hex()));
+        world.pull_manifest(&signature, b"signature", ContentKind::Manifest, &[b"payload"]);
+        world.pull(&by_digest(upstream, "a", b"payload"), b"payload", ContentKind::Blob);
+        let signed = world.live();
+        let live_bytes = world.storage().usage.live_bytes;
+        world.now.0 += 2 * HOUR;
+        world.pull_image(upstream, "b", b"other manifest", b"other layer");
+        world.now.0 += 2 * HOUR;
+        if is_protected {
+            world.evict_fully(0, &["a:1.0"]);
+        } else {
+            world.use_entry(&tag(upstream, "a", "1.0"), 0);
+            world.evict_fully(live_bytes, &[]);
+        }
+        assert_eq!(world.live(), signed, "protected: {is_protected}");
+    }
+}
+
+#[test]
 fn protected_images_are_never_evicted() {
     let (mut world, upstream) = indexed();
     world.pull_image(upstream, "base/python", b"manifest 1", b"layer 1");

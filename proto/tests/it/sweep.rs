@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use roadstead_proto::domain::command::{Command, CreateToken, PutToken};
 use roadstead_proto::domain::daily::{AccountName, DailyUse, Day, PullSubject, UseCounts};
-use roadstead_proto::domain::entry::{Absence, ContentKind, EntryRef, Route, TagKey, Touch};
+use roadstead_proto::domain::digest::Digest;
+use roadstead_proto::domain::entry::{Absence, ContentKind, EntryRef, Route, TagEntry, TagKey, Touch};
 use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::domain::image::Tag;
 use roadstead_proto::domain::lease::AccessByHead;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::media::MediaType;
@@ -15,7 +17,9 @@ use roadstead_proto::domain::refusal::Refusal;
 use roadstead_proto::domain::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::domain::story::Story;
 use roadstead_proto::state::read;
-use roadstead_proto::state::table::Table;
+use roadstead_proto::state::rows::RowsMut as _;
+use roadstead_proto::state::table::{self, Table};
+use roadstead_proto::wire::Record as _;
 
 use crate::world::{World, by_digest, tag};
 
@@ -229,4 +233,21 @@ fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
     assert_eq!(rows(&world), [1, 1, 2]);
     world.sweep_after_days(0);
     assert_eq!(rows(&world), [0, 0, 1], "the time was right after all");
+}
+
+#[test]
+fn the_answer_that_an_image_has_no_signature_stays_as_long_as_the_image() {
+    let (mut world, _, [upstream]) = World::with_upstreams(["a"]);
+    let image = tag(upstream, "app", "1");
+    world.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[]);
+    let signature = Tag::referrers(&Digest::sha256(b"manifest")).unwrap();
+    let key = table::tag_key(upstream, &image.repository, &signature);
+    let missing = TagEntry::missing(world.upstream_row(upstream).epoch);
+    world.rows.put(Table::MissingSignatures, &key, &missing.encode()).unwrap();
+    let read = |world: &World| read::tag_entry(&world.rows, upstream, &image.repository, &signature).unwrap();
+    world.sweep_after_days(500);
+    assert_eq!(read(&world), Some(missing));
+    world.propose(Command::PurgeEntry(image.clone())).unwrap();
+    world.sweep_after_days(1);
+    assert_eq!(read(&world), None);
 }

@@ -30,7 +30,6 @@ use tracing::{debug, warn};
 
 pub(super) use self::other_downloads::{OtherDownloads, PeerDownload};
 use super::access::ContentAccessChecker;
-use super::error::FetchError;
 use super::fill::error::FillError;
 use super::fill::{Fill, FillState};
 use super::peer::peer_state::{PeerState, find_working_peer};
@@ -354,12 +353,8 @@ impl Coordinator {
             return Ok(None);
         }
         match self.access.obtain(target, &looked_up).await {
-            Ok(UpstreamAnswer::Here(content)) => Ok(content.map(Box::new)),
-            Ok(UpstreamAnswer::NotHere(not_here)) => Err(FillState::NotHere(not_here)),
-            Err(FetchError::Upstream { upstream, fault }) => {
-                Err(FillState::Failed(FillError::Upstream { upstream, fault }))
-            }
-            Err(_) => Ok(None),
+            UpstreamAnswer::Here(content) => Ok(content.map(Box::new)),
+            UpstreamAnswer::NotHere(not_here) => Err(FillState::NotHere(not_here)),
         }
     }
 }

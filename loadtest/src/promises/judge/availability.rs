@@ -48,6 +48,11 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         check: copy_of_list,
     },
     Promise {
+        name: "copy of referrers",
+        quote: "the last answer is served without a time limit, also after a restart",
+        check: copy_of_referrers,
+    },
+    Promise {
         name: "hit",
         quote: "the tag is fresh | from the cache, without an upstream request | `hit`",
         check: hit,
@@ -169,6 +174,18 @@ fn copy_of_list(case: &Case<'_>) -> Option<bool> {
         case.answer.ended > earlier.began + first.stale_if_error
             || case.last_said(first, |said| !is_here(said)) > said.at - MINUTE,
     )
+}
+
+fn copy_of_referrers(case: &Case<'_>) -> Option<bool> {
+    only_if(matches!(case.question.target, Target::Referrers(_)) && case.is_error() && !is_refusal(case))?;
+    let has_copy = |upstream: &Upstream| {
+        let deleted = case.last_change(upstream, |change| empties_cache(change) || case.deletes_entry(change)).end;
+        case.deliveries(upstream).next().is_some_and(|(earlier, said)| {
+            earlier.content.as_ref().is_some_and(|list| !list.is_empty())
+                && said.at > deleted.max(case.last_said(upstream, |said| !is_here(said)))
+        })
+    };
+    Some(case.candidates.is_empty() || !case.candidates.iter().all(|upstream| has_copy(upstream)))
 }
 
 fn hit(case: &Case<'_>) -> Option<bool> {

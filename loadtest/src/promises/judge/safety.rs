@@ -250,8 +250,9 @@ fn referrers(case: &Case<'_>) -> Option<bool> {
             case.fails(upstream) || case.is_within(NOT_HERE_CACHED, case.last_said(upstream, |said| !is_here(said)));
         let may_be_empty =
             case.is_within(MINUTE, case.last_said(upstream, is_not_here)) || (case.answer.is_partial && is_left_out);
-        (part.is_empty() && may_be_empty)
-            || is_list_usable(case, upstream, case.last_said(upstream, |said| *said == Meaning::Here(part.clone())))
+        let is_part = |said: &Meaning| *said == Meaning::Here(part.clone()) || (part.is_empty() && is_not_here(said));
+        let sent = case.last_said(upstream, is_part);
+        (part.is_empty() && may_be_empty) || case.is_within(MINUTE, sent) || (case.fails(upstream) && sent > NEVER)
     });
     Some(are_parts_right && rest.is_empty())
 }

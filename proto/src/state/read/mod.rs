@@ -76,14 +76,18 @@ pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
     Ok(TagView { route: Some(route), entry })
 }
 
-/// A tag of an upstream, of any epoch.
+/// A tag of an upstream, of any epoch. For a signature tag, it may be a [`TagEntry::missing`].
 pub fn tag_entry(
     rows: &dyn Rows,
     id: UpstreamId,
     repository: &RepositoryName,
     tag: &Tag,
 ) -> Result<Option<TagEntry>, RowsError> {
-    load(rows, Table::Tags, &table::tag_key(id, repository, tag))
+    let key = table::tag_key(id, repository, tag);
+    match load(rows, Table::Tags, &key)? {
+        None if tag.subject().is_some() => load(rows, Table::MissingSignatures, &key),
+        entry => Ok(entry),
+    }
 }
 
 /// Location, content access and descriptors of a digest.

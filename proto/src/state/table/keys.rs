@@ -199,7 +199,7 @@ pub fn content_key(upstream: UpstreamId, repository: &RepositoryName, digest: &D
     Key::default().id(upstream.0).text(repository.as_str()).digest(digest).0
 }
 
-/// Key of `Table::Tags`.
+/// Key of `Table::Tags` and `Table::MissingSignatures`.
 pub fn tag_key(upstream: UpstreamId, repository: &RepositoryName, tag: &Tag) -> Vec<u8> {
     Key::default().id(upstream.0).text(repository.as_str()).text(tag.as_str()).0
 }

@@ -47,6 +47,7 @@
 //! | 71 | story space | group, cause, whether it failed | `StorySpace` | the same |
 //! | 72 | daily traffic | day, series (only totals), group, registry, upstream or 0 | `TrafficCounts` (`traffic.proto`) | traffic |
 //! | 73 | recent traffic | day, series, group, registry, upstream or 0, subject; or day, 0, series and perhaps a group | `HalfHourCounts` (`traffic.proto`); or `DayRows` | the same |
+//! | 80 | missing signatures | upstream, repository, signature tag | `TagEntry` | completion |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
@@ -110,11 +111,12 @@ pub enum Table {
     StorySpace = 71,
     DailyTraffic = 72,
     RecentTraffic = 73,
+    MissingSignatures = 80,
 }
 
 impl Table {
     /// Every table, ordered by id.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 46] = [
         Self::Counters,
         Self::Groups,
         Self::Registries,
@@ -160,6 +162,7 @@ impl Table {
         Self::StorySpace,
         Self::DailyTraffic,
         Self::RecentTraffic,
+        Self::MissingSignatures,
     ];
 
     /// The number that is stored on disk.
@@ -220,6 +223,7 @@ impl Table {
             Self::StorySpace => "story space",
             Self::DailyTraffic => "daily traffic",
             Self::RecentTraffic => "recent traffic",
+            Self::MissingSignatures => "missing signatures",
         }
     }
 }

@@ -4,15 +4,17 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use roadstead_proto::domain::entry::{ContentKind, Descriptor};
-use roadstead_proto::domain::media::{MediaType, OCI_INDEX};
+use roadstead_proto::domain::limits;
+use roadstead_proto::domain::media::OCI_INDEX;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+
+use crate::manifest;
 
 /// The text is not an image index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not an image index")]
-pub(super) struct NotAnIndex;
+pub(crate) struct NotAnIndex;
 
 #[derive(Deserialize)]
 struct IndexOutline<'a> {
@@ -24,10 +26,6 @@ struct IndexOutline<'a> {
 #[derive(Deserialize)]
 struct DescriptorOutline {
     digest: String,
-    #[serde(rename = "mediaType", default)]
-    media_type: String,
-    #[serde(default)]
-    size: u64,
     #[serde(rename = "artifactType", default)]
     artifact_type: Option<String>,
 }
@@ -47,19 +45,19 @@ fn descriptors(bytes: &[u8]) -> Result<Vec<(DescriptorOutline, &RawValue)>, NotA
     index.manifests.unwrap_or_default().into_iter().map(|raw| Ok((outline(raw)?, raw))).collect()
 }
 
-/// The manifests that an index lists.
-pub(super) fn children(index: &[u8]) -> Result<Vec<Descriptor>, NotAnIndex> {
-    let child = |(outline, _): (DescriptorOutline, &RawValue)| {
-        let media_type = outline.media_type.parse().unwrap_or_else(|_| MediaType::octet_stream());
-        let digest = outline.digest.parse().ok()?;
-        Some(Descriptor { digest, size: outline.size, media_type, kind: ContentKind::Manifest })
-    };
-    Ok(descriptors(index)?.into_iter().filter_map(child).collect())
+/// The pages of one list as one index that can be stored as a manifest. `None` if the list is empty.
+pub(super) fn of_pages(pages: &[Bytes]) -> Result<Option<Bytes>, NotAnIndex> {
+    let index = union(pages, None)?;
+    if index.len() as u64 > limits::MANIFEST_MAX_BYTES || !pages.iter().all(|page| manifest::is_document(page)) {
+        return Err(NotAnIndex);
+    }
+    let is_empty = descriptors(&index)?.is_empty();
+    Ok((!is_empty).then_some(index))
 }
 
 /// Merges the manifests of all `parts` into one index, with only the given artifact type. Each manifest appears once,
 /// with its first descriptor. A single index that needs no change is returned as it is.
-pub(super) fn union(parts: &[Bytes], artifact_type: Option<&str>) -> Result<Bytes, NotAnIndex> {
+pub(crate) fn union(parts: &[Bytes], artifact_type: Option<&str>) -> Result<Bytes, NotAnIndex> {
     let mut seen = HashSet::new();
     let mut manifests = Vec::new();
     for part in parts {
@@ -129,10 +127,9 @@ mod tests {
     #[test]
     fn invalid_indexes_are_rejected() {
         for text in ["", "[]x", "<html>", r#"{"manifests":7}"#, r#"{"manifests":[{"size":1}]}"#] {
-            assert_eq!(children(text.as_bytes()), Err(NotAnIndex), "{text}");
+            assert_eq!(of_pages(&[text.into()]), Err(NotAnIndex), "{text}");
         }
-        assert_eq!(children(br#"{"manifests":null}"#), Ok(Vec::new()));
-        assert_eq!(children(&index(&[descriptor('a', "x")])).unwrap()[0].size, 7);
+        assert_eq!(of_pages(&[r#"{"schemaVersion":2,"manifests":null}"#.into()]), Ok(None));
     }
 
     proptest! {
@@ -168,13 +165,12 @@ mod tests {
             let mut bytes = index(&[descriptor('a', "x/sig"), descriptor('b', "x/sbom")]).to_vec();
             let at = at.index(bytes.len());
             bytes[at] = byte;
-            prop_assert!(children(&bytes).map_or(0, |children| children.len()) <= 2);
+            prop_assert!(descriptors(&bytes).map_or(0, |descriptors| descriptors.len()) <= 2);
             let _ = union(&[bytes.into()], Some("x/sig"));
         }
 
         #[test]
         fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = children(&bytes);
             let _ = union(&[bytes.into()], Some("x"));
         }
     }
