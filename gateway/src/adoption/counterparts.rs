@@ -7,7 +7,6 @@ use roadstead_proto::domain::counterpart::{CounterpartExceptions, CounterpartNam
 use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
-use roadstead_proto::domain::rule;
 use roadstead_proto::domain::upstream::UpstreamSettings;
 
 use super::pulls::PulledImage;
@@ -28,8 +27,7 @@ pub(super) struct Candidate {
 impl Candidate {
     /// Whether a pull of this tag would be sent to the upstream. `None` stands for the repository as a whole.
     pub(super) fn allows(&self, tag: Option<&Tag>) -> bool {
-        let settings = &self.view.upstream.settings;
-        !settings.owns.excludes(&self.repository) && rule::decide_on_tag(&settings.rules, &self.repository, tag).allowed
+        self.view.policy.allows(&self.repository, tag)
     }
 }
 
@@ -88,7 +86,7 @@ impl GroupUpstreams {
         if !is_public || !source.owns.patterns().is_empty() {
             return Vec::new();
         }
-        let owners = self.views.values().filter(|view| view.upstream.settings.owns.contains(repository));
+        let owners = self.views.values().filter(|view| view.policy.owns(repository));
         let owners: Vec<UpstreamId> = owners.map(|view| view.upstream.id).collect();
         let short = repository.as_str().strip_prefix("library/").and_then(|name| name.parse().ok());
         let names: Vec<RepositoryName> = short.into_iter().chain([repository.clone()]).collect();
@@ -139,16 +137,7 @@ mod tests {
             let upstream =
                 Upstream { id, group: GroupId(1), settings, epoch: Epoch(1), created_at: now, updated_at: now };
             let sign_in = UpstreamCredentials::Anonymous;
-            (
-                id,
-                Arc::new(UpstreamView {
-                    guest: None,
-                    label: Arc::default(),
-                    source: upstream.source(),
-                    sign_in,
-                    upstream,
-                }),
-            )
+            (id, Arc::new(UpstreamView::new(upstream, Arc::default(), sign_in)))
         };
         GroupUpstreams { views: (1..).zip(upstreams).map(view).collect(), ..GroupUpstreams::default() }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use roadstead_proto::domain::daily::{AccountName, UseCounts};
 use roadstead_proto::domain::registry::UpstreamId;
-use roadstead_proto::domain::rule::{self, Rule, Rules, TooManyRules};
+use roadstead_proto::domain::rule::{Rule, Rules, TooManyRules, UpstreamPolicy};
 use roadstead_proto::domain::upstream::Upstream;
 
 use super::pulls::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, team};
@@ -17,8 +17,8 @@ const REFUSED_MAX: usize = 20_000;
 /// A trial that is being added up.
 pub struct RuleTrialReport {
     upstream: UpstreamId,
-    current: Rules,
-    proposed: Rules,
+    current: UpstreamPolicy,
+    proposed: UpstreamPolicy,
     upstream_pulls: u64,
     total: UseCounts,
     refused: BTreeMap<(PulledImage, AccountName), UseCounts>,
@@ -28,18 +28,12 @@ pub struct RuleTrialReport {
 impl RuleTrialReport {
     /// An empty trial of the upstream's rules with one more at their end.
     pub fn new(upstream: &Upstream, rule: Rule) -> Result<Self, TooManyRules> {
-        let qualified = |rules: Rules| {
-            let mut settings = upstream.settings.clone();
-            settings.rules = rules;
-            settings.qualify_patterns();
-            settings.rules
-        };
-        let current = upstream.settings.rules.clone();
-        let proposed = Rules::new([current.as_slice(), &[rule]].concat())?;
+        let mut proposed = upstream.settings.clone();
+        proposed.rules = Rules::new([proposed.rules.as_slice(), &[rule]].concat())?;
         Ok(Self {
             upstream: upstream.id,
-            current: qualified(current),
-            proposed: qualified(proposed),
+            current: upstream.settings.policy(),
+            proposed: proposed.policy(),
             upstream_pulls: 0,
             total: UseCounts::default(),
             refused: BTreeMap::new(),
@@ -54,7 +48,7 @@ impl RuleTrialReport {
                 continue;
             }
             self.upstream_pulls = self.upstream_pulls.saturating_add(counts.pulls);
-            let allows = |rules| rule::decide_on_tag(rules, &image.repository, image.tag.as_ref()).allowed;
+            let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
             // What the current rules refuse is no effect of the new one.
             if allows(&self.proposed) || !allows(&self.current) {
                 continue;

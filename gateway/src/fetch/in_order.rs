@@ -97,13 +97,7 @@ mod tests {
             created_at: Timestamp(0),
             updated_at: Timestamp(0),
         };
-        UpstreamView {
-            guest: None,
-            label: Arc::default(),
-            source: upstream.source(),
-            sign_in: UpstreamCredentials::Anonymous,
-            upstream,
-        }
+        UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous)
     }
 
     #[test]

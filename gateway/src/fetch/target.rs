@@ -33,7 +33,8 @@ impl BlobTarget {
 
     /// Whether it may use what another repository downloads, once its own upstream confirms that it has the blob.
     pub(super) fn may_share(&self, upstream: &UpstreamView, repository: &RepositoryName) -> bool {
-        self.view.upstream.settings.could_download_from(&upstream.upstream.settings, repository)
+        self.view.upstream.settings.is_duplicate_of(&upstream.upstream.settings)
+            && self.view.policy.allows(repository, None)
     }
 
     pub(super) fn entry(&self) -> EntryRef {

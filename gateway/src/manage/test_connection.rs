@@ -184,7 +184,7 @@ async fn test(call: &Call, target: Target) -> ConnectionTest {
         source.credential = call.manage.keyring.credential_id(username, password);
     }
     let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
-    let mut view = UpstreamView { guest: None, source, sign_in, upstream, label };
+    let mut view = UpstreamView { source, ..UpstreamView::new(upstream, label, sign_in) };
     let saved = stored.and_then(|id| call.manage.snapshots.current().upstream(id));
     if let Some(saved) = saved.filter(|saved| saved.source == view.source) {
         view.upstream.id = saved.upstream.id;

@@ -1,6 +1,6 @@
 //! The configuration in the form that pulls need: built once per change, read by every pull without a lock.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use roadstead_proto::domain::configuration::Configuration;
@@ -9,9 +9,9 @@ use roadstead_proto::domain::epoch::Revision;
 use roadstead_proto::domain::identity::{ClaimRule, GitLabInstance, IdentityProvider, Jwks, ProviderSettings};
 use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::namespace::Namespace;
-use roadstead_proto::domain::object::ProtectedImages;
 use roadstead_proto::domain::principal::{Token, TokenHash};
 use roadstead_proto::domain::registry::{ClaimRuleId, Group, GroupId, Registry, RegistryId, TokenId, UpstreamId};
+use roadstead_proto::domain::rule::UpstreamPolicy;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::{Credentials, SourceId, Upstream, UpstreamSettings};
 use serde::{Deserialize, Serialize};
@@ -122,6 +122,7 @@ pub struct RegistryView {
 #[derive(Debug, Clone)]
 pub struct UpstreamView {
     pub upstream: Upstream,
+    pub policy: Arc<UpstreamPolicy>,
     /// Its name in logs and metrics. It depends on other groups, so responses do not contain it.
     pub label: Arc<Label>,
     /// That group, if it is not the owner.
@@ -285,19 +286,15 @@ impl Snapshot {
     pub fn upstream(&self, id: UpstreamId) -> Option<Arc<UpstreamView>> {
         self.registries.values().find_map(|registry| registry.upstream(id).cloned())
     }
-
-    /// The patterns, and what they mean at single upstreams: `nginx` also protects `library/nginx` at Docker Hub.
-    pub fn protected(&self, patterns: &[ProtectedImages]) -> Vec<ProtectedImages> {
-        let views = self.registries.values().flat_map(|registry| &registry.upstreams);
-        let upstreams: BTreeMap<UpstreamId, &Upstream> = views.map(|view| (view.upstream.id, &view.upstream)).collect();
-        let qualified = upstreams.values().flat_map(|upstream| {
-            patterns.iter().filter_map(|pattern| pattern.at(self.groups.get(&upstream.group)?, upstream))
-        });
-        patterns.iter().cloned().chain(qualified).collect()
-    }
 }
 
 impl UpstreamView {
+    /// The view of the upstream's own group.
+    pub fn new(upstream: Upstream, label: Arc<Label>, sign_in: UpstreamCredentials) -> Self {
+        let policy = Arc::new(upstream.settings.policy());
+        Self { source: upstream.source(), sign_in, upstream, policy, label, guest: None }
+    }
+
     /// The group whose limits and circuit breakers apply, so that a guest takes nothing from the owner.
     pub fn pulling_group(&self) -> GroupId {
         self.guest.unwrap_or(self.upstream.group)
@@ -308,12 +305,11 @@ impl UpstreamView {
         !settings.rules.as_slice().is_empty() || !settings.owns.patterns().is_empty()
     }
 
-    fn build(label: Arc<Label>, mut upstream: Upstream, keyring: &Keyring) -> Self {
-        upstream.settings.qualify_patterns();
+    fn build(label: Arc<Label>, upstream: Upstream, keyring: &Keyring) -> Self {
         let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), keyring);
         if let UpstreamCredentials::Sealed(error) = &sign_in {
             warn!(upstream = %label, %error, "the stored credentials of an upstream cannot be decrypted: nothing new is pulled from it");
         }
-        Self { source: upstream.source(), sign_in, upstream, label, guest: None }
+        Self::new(upstream, label, sign_in)
     }
 }

@@ -28,13 +28,7 @@ fn view() -> UpstreamView {
         created_at: NOW,
         updated_at: NOW,
     };
-    UpstreamView {
-        guest: None,
-        label: std::sync::Arc::default(),
-        source: upstream.source(),
-        upstream,
-        sign_in: UpstreamCredentials::Anonymous,
-    }
+    UpstreamView::new(upstream, std::sync::Arc::default(), UpstreamCredentials::Anonymous)
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use roadstead_proto::domain::image::{RepositoryName, Tag};
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::registry::UpstreamId;
-use roadstead_proto::domain::rule::{self, Rule, RuleVerdict};
+use roadstead_proto::domain::rule::{Rule, RuleVerdict};
 
 use crate::audit::record::RuleRefusal;
 use crate::meta::snapshot::{RegistryView, UpstreamView};
@@ -57,8 +57,7 @@ pub(super) fn apply(
     if !view.has_rules {
         return (Arc::clone(view), None);
     }
-    let verdict = |upstream: &UpstreamView| rule::decide_on_tag(&upstream.upstream.settings.rules, repository, tag);
-    let owns = |upstream: &Arc<UpstreamView>| upstream.upstream.settings.owns.contains(repository);
+    let owns = |upstream: &Arc<UpstreamView>| upstream.policy.owns(repository);
     // An upstream of another group owns names only against the upstreams after it. Its group could otherwise take over the
     // names of all upstreams of this registry.
     let is_of_group = |upstream: &Arc<UpstreamView>| upstream.upstream.group == view.registry.group;
@@ -71,7 +70,7 @@ pub(super) fn apply(
         } else if is_owned || !upstream.upstream.settings.owns.patterns().is_empty() {
             continue;
         }
-        match verdict(upstream) {
+        match upstream.policy.decide(repository, tag) {
             RuleVerdict { allowed: true, .. } => allowed.push(Arc::clone(upstream)),
             RuleVerdict { rule, .. } => denials.push(denial(upstream, rule)),
         }
@@ -88,7 +87,7 @@ pub(super) fn apply(
 
 /// The first upstream that is not asked for this image because it owns others.
 pub(super) fn other_owner<'a>(view: &'a RegistryView, repository: &RepositoryName) -> Option<&'a Arc<UpstreamView>> {
-    view.upstreams.iter().find(|view| view.upstream.settings.owns.excludes(repository))
+    view.upstreams.iter().find(|view| view.policy.excludes(repository))
 }
 
 /// If the upstream that a client named by `ns` owns other images, the next upstream with the same
@@ -105,7 +104,7 @@ pub(super) fn substitute(
         let mut served = settings.stands_for.clone().into_iter().chain(settings.url.namespace());
         settings.url.is_same_address(url) || served.any(|own| own.is_same_registry(namespace))
     });
-    let next = same.find(|view| !view.upstream.settings.owns.excludes(repository))?;
+    let next = same.find(|view| !view.policy.excludes(repository))?;
     Some(Arc::new(RegistryView::narrowed(&whole.registry, &whole.label, next)))
 }
 
@@ -136,13 +135,7 @@ mod tests {
             let epoch = Epoch(1);
             let now = Timestamp(0);
             let upstream = Upstream { id: UpstreamId(id), group, settings, epoch, created_at: now, updated_at: now };
-            Arc::new(UpstreamView {
-                guest: None,
-                label: Arc::default(),
-                source: upstream.source(),
-                sign_in: UpstreamCredentials::Anonymous,
-                upstream,
-            })
+            Arc::new(UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous))
         };
         let registry = Registry {
             id: RegistryId(1),

@@ -43,8 +43,7 @@ pub(super) fn image_name(permit: &Permit, reference: &Reference) -> String {
 /// Suggests a correction. One-word names mean official images only to the docker client; Docker Hub itself calls them
 /// `library/<name>`.
 pub(super) fn hint(permit: &Permit) -> Option<String> {
-    let owner =
-        permit.registry().upstreams.iter().find(|view| view.upstream.settings.owns.contains(permit.repository()));
+    let owner = permit.registry().upstreams.iter().find(|view| view.policy.owns(permit.repository()));
     if let Some(owner) = owner {
         return Some(format!(
             "upstream `{}` owns this name, so that no other upstream is asked",

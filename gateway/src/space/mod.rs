@@ -317,7 +317,7 @@ impl SpaceManager {
         EvictObjects {
             region: self.session.region().clone(),
             live_bytes,
-            protected: self.snapshots.current().protected(&self.settings.protected_images),
+            protected: self.settings.protected_images.clone(),
             selected: Vec::new(),
             forget_protected: false,
             divided_bytes: Some(live_bytes),

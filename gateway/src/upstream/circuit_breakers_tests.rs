@@ -26,13 +26,7 @@ fn view() -> UpstreamView {
     let group = GroupId(1);
     let epoch = Epoch(1);
     let upstream = Upstream { id, group, settings, epoch, created_at: Timestamp(0), updated_at: Timestamp(0) };
-    UpstreamView {
-        guest: None,
-        label: Arc::default(),
-        source: upstream.source(),
-        upstream,
-        sign_in: UpstreamCredentials::Anonymous,
-    }
+    UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous)
 }
 
 fn at(seconds: u64) -> Monotonic {

@@ -80,13 +80,7 @@ fn tokens(exchange: &Arc<Redirecting>) -> (Arc<UpstreamTokens>, Arc<SourceLimits
         created_at: Timestamp(1),
         updated_at: Timestamp(1),
     };
-    let view = UpstreamView {
-        guest: None,
-        label: Arc::default(),
-        source: upstream.source(),
-        upstream,
-        sign_in: UpstreamCredentials::Anonymous,
-    };
+    let view = UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous);
     (tokens, requests, view)
 }
 

@@ -126,7 +126,7 @@ impl ImageReference {
     pub fn repositories(&self, upstreams: &[&UpstreamSettings], has_hub: bool) -> Vec<RepositoryName> {
         let written = self.repository.clone();
         let official = self.repository_at_docker_hub();
-        let is_owned = upstreams.iter().any(|upstream| !upstream.is_docker_hub() && upstream.owns.contains(&written));
+        let is_owned = upstreams.iter().any(|upstream| !upstream.is_docker_hub() && upstream.policy().owns(&written));
         if official == written || is_owned {
             vec![written]
         } else if !has_hub {

@@ -24,7 +24,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::image::{Reference, RepositoryName, Tag};
+use super::image::{RepositoryName, Tag};
 use super::limits;
 use super::namespace::Namespace;
 use super::pattern::{Pattern, PatternError, PatternInput, Specificity};
@@ -86,6 +86,14 @@ pub struct Rules(Vec<Rule>);
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct OwnedImages(Vec<ImagePattern>);
 
+/// The rules and owned names of an upstream, with what their patterns mean there. Only this type evaluates them, so that no caller
+/// matches patterns as they are stored. See [`UpstreamSettings::policy`](super::upstream::UpstreamSettings::policy).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UpstreamPolicy {
+    rules: Vec<Rule>,
+    owns: Vec<ImagePattern>,
+}
+
 /// Why texts are not valid [`OwnedImages`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OwnedImagesError {
@@ -116,8 +124,7 @@ impl ImagePattern {
         self.written.as_str()
     }
 
-    /// Whether it matches a repository.
-    pub fn matches(&self, repository: &RepositoryName) -> bool {
+    pub(super) fn matches(&self, repository: &RepositoryName) -> bool {
         self.matches_input(&PatternInput::new(repository.as_str()))
     }
 
@@ -183,20 +190,6 @@ impl OwnedImages {
     pub fn patterns(&self) -> &[ImagePattern] {
         &self.0
     }
-
-    pub(super) fn qualify(&mut self, namespaces: &[Namespace]) {
-        self.0.iter_mut().for_each(|pattern| pattern.qualify(namespaces));
-    }
-
-    /// Whether the upstream owns other images only, and so is not asked for this one.
-    pub fn excludes(&self, repository: &RepositoryName) -> bool {
-        !self.0.is_empty() && !self.contains(repository)
-    }
-
-    /// Whether the upstream owns an image.
-    pub fn contains(&self, repository: &RepositoryName) -> bool {
-        self.0.iter().any(|pattern| pattern.matches(repository))
-    }
 }
 
 impl TagPattern {
@@ -249,10 +242,6 @@ impl Rules {
     /// If there are more than [`limits::RULES_MAX`].
     pub fn new(rules: Vec<Rule>) -> Result<Self, TooManyRules> {
         if rules.len() > limits::RULES_MAX { Err(TooManyRules) } else { Ok(Self(rules)) }
-    }
-
-    pub(super) fn qualify(&mut self, namespaces: &[Namespace]) {
-        self.0.iter_mut().for_each(|rule| rule.image.qualify(namespaces));
     }
 
     /// The rules, in the given order.
@@ -347,23 +336,39 @@ impl FromStr for Rule {
     }
 }
 
-/// Whether `repository`, as named by clients, may be pulled by `reference`. See the module documentation for the order of rules.
-pub fn decide(rules: &Rules, repository: &RepositoryName, reference: &Reference) -> RuleVerdict {
-    match reference {
-        Reference::Tag(tag) => decide_on_tag(rules, repository, Some(tag)),
-        Reference::Digest(_) => decide_on_tag(rules, repository, None),
+impl UpstreamPolicy {
+    pub(super) fn new(rules: &Rules, owns: &OwnedImages, namespaces: &[Namespace]) -> Self {
+        let mut policy = Self { rules: rules.0.clone(), owns: owns.0.clone() };
+        let of_rules = policy.rules.iter_mut().map(|rule| &mut rule.image);
+        of_rules.chain(&mut policy.owns).for_each(|pattern| pattern.qualify(namespaces));
+        policy
     }
-}
 
-/// The same by tag. `None` stands for digests and for the repository as a whole.
-pub fn decide_on_tag(rules: &Rules, repository: &RepositoryName, tag: Option<&Tag>) -> RuleVerdict {
-    let repository = PatternInput::new(repository.as_str());
-    let tag = tag.map(|tag| PatternInput::new(tag.as_str()));
-    let matching = rules.0.iter().enumerate().filter(|(_, rule)| rule.matches(&repository, tag.as_ref()));
-    // `max_by_key` returns the last of equal elements: in reverse order, that is the first rule.
-    match matching.rev().max_by_key(|(_, rule)| rule.precedence()) {
-        Some((at, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(at) },
-        None => RuleVerdict { allowed: rules.0.iter().all(|rule| rule.effect == Effect::Deny), rule: None },
+    /// What the rules say about `repository`, as named by clients. No tag stands for digests and for the repository as a whole.
+    pub fn decide(&self, repository: &RepositoryName, tag: Option<&Tag>) -> RuleVerdict {
+        let repository = PatternInput::new(repository.as_str());
+        let tag = tag.map(|tag| PatternInput::new(tag.as_str()));
+        let matching = self.rules.iter().enumerate().filter(|(_, rule)| rule.matches(&repository, tag.as_ref()));
+        // `max_by_key` returns the last of equal elements: in reverse order, that is the first rule.
+        match matching.rev().max_by_key(|(_, rule)| rule.precedence()) {
+            Some((at, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(at) },
+            None => RuleVerdict { allowed: self.rules.iter().all(|rule| rule.effect == Effect::Deny), rule: None },
+        }
+    }
+
+    /// Whether the upstream owns an image.
+    pub fn owns(&self, repository: &RepositoryName) -> bool {
+        self.owns.iter().any(|pattern| pattern.matches(repository))
+    }
+
+    /// Whether the upstream owns other images only, and so is not asked for this one.
+    pub fn excludes(&self, repository: &RepositoryName) -> bool {
+        !self.owns.is_empty() && !self.owns(repository)
+    }
+
+    /// Whether the rules and the owned names let the upstream be asked for an image.
+    pub fn allows(&self, repository: &RepositoryName, tag: Option<&Tag>) -> bool {
+        !self.excludes(repository) && self.decide(repository, tag).allowed
     }
 }
 

@@ -4,6 +4,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::domain::digest::Digest;
+use crate::domain::image::Reference;
+
+fn decide(rules: &Rules, repository: &RepositoryName, reference: &Reference) -> RuleVerdict {
+    UpstreamPolicy::new(rules, &OwnedImages::default(), &[]).decide(repository, reference.tag())
+}
 
 /// Parses `allow image` or `deny image:tag`.
 fn rule(text: &str) -> Rule {

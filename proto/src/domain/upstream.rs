@@ -13,7 +13,7 @@ use super::image::{NameError, RepositoryName};
 use super::limits;
 use super::namespace::Namespace;
 use super::registry::{GroupId, UpstreamId};
-use super::rule::{self, OwnedImages, Rules};
+use super::rule::{OwnedImages, Rules, UpstreamPolicy};
 use super::secret::SealedSecret;
 use super::time::Timestamp;
 
@@ -350,11 +350,9 @@ impl UpstreamSettings {
         upstreams.len() == 1 && upstreams.all(|only| only.stands_for.is_none())
     }
 
-    /// Lets its rules and owned names match what they mean at this upstream. See [`ImagePattern::at`](rule::ImagePattern::at).
-    pub fn qualify_patterns(&mut self) {
-        let namespaces: Vec<Namespace> = self.namespaces().collect();
-        self.rules.qualify(&namespaces);
-        self.owns.qualify(&namespaces);
+    /// Its rules and owned names, ready to be evaluated. Pulls use the one in the configuration snapshot.
+    pub fn policy(&self) -> UpstreamPolicy {
+        UpstreamPolicy::new(&self.rules, &self.owns, &self.namespaces().collect::<Vec<_>>())
     }
 
     /// The registry and credentials that the upstream is fetched with.
@@ -367,15 +365,6 @@ impl UpstreamSettings {
     /// contains the repository prefix, because another tenant of the registry may control what is below another prefix.
     pub fn content_source(&self) -> SourceId {
         SourceId { base: self.url.covered(), ..self.source() }
-    }
-
-    /// Whether this upstream could itself download what `other` downloaded from a repository: it has the same address and account,
-    /// and its rules and owned names allow the repository. Only then is its confirmation that it has the same blob sufficient to use the bytes
-    /// of `other`. Otherwise its server could obtain private content by confirming every digest.
-    pub fn could_download_from(&self, other: &Self, repository: &RepositoryName) -> bool {
-        self.is_duplicate_of(other)
-            && !self.owns.excludes(repository)
-            && rule::decide_on_tag(&self.rules, repository, None).allowed
     }
 
     /// Whether the password has replaced another one of the same user.
@@ -465,11 +454,11 @@ mod tests {
     }
 
     #[test]
-    fn an_upstream_could_not_download_outside_the_names_that_it_owns() {
-        let other = UpstreamSettings::new("a", "https://a.example".parse().unwrap());
-        let owner = UpstreamSettings { owns: OwnedImages::parse(&["team/**"]).unwrap(), ..other.clone() };
-        let could = |name: &str| owner.could_download_from(&other, &name.parse().unwrap());
-        assert_eq!((could("team/app"), could("secret/app")), (true, false));
+    fn an_upstream_is_not_asked_outside_the_names_that_it_owns() {
+        let owns = OwnedImages::parse(&["a.example/team/**"]).unwrap();
+        let owner = UpstreamSettings { owns, ..UpstreamSettings::new("a", "https://a.example".parse().unwrap()) };
+        let allows = |name: &str| owner.policy().allows(&name.parse().unwrap(), None);
+        assert_eq!((allows("team/app"), allows("secret/app")), (true, false));
     }
 
     #[test]

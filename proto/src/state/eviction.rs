@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::eviction_order::EvictionOrder;
 use super::images::{self, RepositoryImages};
-use super::rows::load;
+use super::rows::{load, load_all};
 use super::table::{Table, id_key};
 use super::{ApplyError, Context, entries, last_used, links, objects, read, references};
 use crate::domain::digest::Digest;
@@ -37,7 +37,7 @@ pub(super) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
     let links = links::all(context)?;
     let before = objects::usage(context, region)?;
     let mut step = Step {
-        protected,
+        protected: &qualified(context, protected)?,
         links: &links,
         upstreams: HashMap::new(),
         repositories: HashMap::new(),
@@ -61,6 +61,18 @@ pub(super) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
         bytes: before.live_bytes.saturating_sub(after.live_bytes),
         is_complete,
     }))
+}
+
+/// The patterns, and what they mean at single upstreams: `nginx` also protects `library/nginx` at Docker Hub.
+fn qualified(context: &Context<'_>, patterns: &[ProtectedImages]) -> Result<Vec<ProtectedImages>, ApplyError> {
+    let mut all = patterns.to_vec();
+    if !patterns.is_empty() {
+        for upstream in load_all::<Upstream>(context.rows, Table::Upstreams, &[])? {
+            let group: Option<Group> = load(context.rows, Table::Groups, &id_key(upstream.group.0))?;
+            all.extend(patterns.iter().filter_map(|pattern| pattern.at(group.as_ref()?, &upstream)));
+        }
+    }
+    Ok(all)
 }
 
 /// The selected objects that are not protected, with their positions.

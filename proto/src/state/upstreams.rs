@@ -114,8 +114,8 @@ pub(super) fn update(
         ..before.clone()
     };
     quota::check(context, Some(before.group), Some(&before), &upstream)?;
-    // The rules also determine which upstreams are asked for a name.
-    if source_changed || before.settings.rules != settings.rules {
+    // The rules and owned names also determine which upstreams are asked for a name.
+    if source_changed || before.settings.policy() != settings.policy() {
         invalidate_routes(context, id)?;
     }
     store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?;

@@ -12,7 +12,6 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::query::{Consistency, ContentQuery, ContentView, Grouping, UsageQuery};
 use roadstead_proto::domain::registry::UpstreamId;
-use roadstead_proto::domain::rule;
 use roadstead_proto::domain::upstream::Upstream;
 
 use super::pullers::who_may_pull;
@@ -363,7 +362,7 @@ impl Findings<'_> {
 
     fn upstream(&self, position: usize, view: &UpstreamView) -> ExplainedUpstream {
         let Upstream { id, settings, .. } = &view.upstream;
-        let verdict = rule::decide_on_tag(&settings.rules, self.repository, self.reference.tag());
+        let verdict = view.policy.decide(self.repository, self.reference.tag());
         let rule =
             |at: usize| Some(DecidingRule { index: at + 1, rule: Rule::from(settings.rules.as_slice().get(at)?) });
         let has_access = self.content.upstreams.iter().any(|at| at.upstream == *id && at.access.is_some());

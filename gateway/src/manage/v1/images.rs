@@ -13,7 +13,6 @@ use roadstead_proto::domain::object::ObjectsQuery;
 use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
-use roadstead_proto::domain::rule;
 use roadstead_proto::domain::story::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::domain::time::Timestamp;
 use tokio::time::Instant;
@@ -129,7 +128,7 @@ pub(super) fn shown(
         pulled_tags: listing.pulls.get(key).map_or(0, |pulls| pulls.tags.len() as u64),
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
-        denied: upstream.is_some_and(|one| !rule::decide_on_tag(&one.settings.rules, repository, None).allowed),
+        denied: upstream.is_some_and(|one| !one.settings.policy().decide(repository, None).allowed),
         hardened: image.is_hardened,
         replaceable: image.is_replaceable,
         digest: None,

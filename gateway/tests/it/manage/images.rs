@@ -78,6 +78,14 @@ async fn the_list_counts_pulled_tags_and_marks_denied_images() {
 }
 
 #[tokio::test]
+async fn the_list_marks_an_image_that_a_rule_with_a_host_denies() {
+    let office = with_images().await;
+    let settings = json!({ "stands_for": "quay.io", "rules": [{ "effect": "deny", "image": "quay.io/team/app" }] });
+    assert_eq!(office.admin().patch("/api/v1/upstreams/1", settings).await.status, 200);
+    assert_eq!(each(&list(&office, "").await["images"], "denied"), [false, true]);
+}
+
+#[tokio::test]
 async fn an_image_is_failing_from_a_failed_pull_until_the_next_good_one() {
     let office = with_images().await;
     let failing = async || each(&office.maintainer().get("/api/v1/images?only=failing").await.body["images"], "image");

@@ -230,6 +230,7 @@ pub(super) async fn content_is_shared_by_upstreams_that_could_download_it<S: Met
         (false, "no account", upstream(registry, 0, "other/**")),
         (false, "another part of the registry", upstream(part, 1, "other/**")),
         (false, "its rules deny the repository that it came from", upstream(registry, 1, "library/**")),
+        (false, "its rules deny that repository with its host", upstream(registry, 1, "a.example/library/**")),
     ];
     let upstreams = cases.iter().map(|(_, _, settings)| settings.clone()).collect();
     let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams };

@@ -11,8 +11,9 @@ use crate::domain::upstream::Upstream;
 /// the bytes, the blob is downloaded again.
 const EXAMINED_MAX: usize = 32;
 
-/// Whether the upstream could itself download the digest under a name by which it was delivered. See
-/// [`UpstreamSettings::could_download_from`](crate::domain::upstream::UpstreamSettings::could_download_from).
+/// Whether the upstream could itself download the digest under a name by which it was delivered: it has the same address and account,
+/// and its rules and owned names allow the repository. Only then is its confirmation that it has the same blob sufficient to use the
+/// bytes. Otherwise its server could obtain private content by confirming every digest.
 pub(super) fn could_download(
     rows: &(impl Rows + ?Sized),
     upstream: &Upstream,
@@ -49,10 +50,11 @@ fn could_download_from(
     if !upstream.settings.is_duplicate_of(&other.settings) {
         return Ok(false);
     }
+    let policy = upstream.settings.policy();
     let prefix = table::upstream_references_prefix(digest, other.id);
     for (key, _) in rows.scan(Table::References, &prefix, None, EXAMINED_MAX)? {
         let entry = table::entry_of_reference_key(&key).ok_or_else(|| RowsError::invalid_key(Table::References))?;
-        if upstream.settings.could_download_from(&other.settings, &entry.repository)
+        if policy.allows(&entry.repository, None)
             && content_access(rows, other, &entry.repository, digest)?
                 .is_some_and(|access| !other.settings.was_rotated_after(access.created_at))
         {
