@@ -7,19 +7,16 @@ use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::upstream::Upstream;
 
 /// Maps namespaces to the upstreams of a registry that serve them. An upstream that *stands for* the namespace comes before one
-/// with this *name*, and that before one with this *address*; among equals, the first in lookup order wins. The names of upstreams of
-/// other groups than that of the registry do not count, because those groups can change them. What they stand for counts like an address.
+/// with this *name*, and that before one with this *address*; among equals, the first in lookup order wins. Upstreams of other groups
+/// come after all of these, in lookup order, and their names do not count. They are given as [`Upstream::used_by`] returns them.
 pub fn by_namespace<'a>(
     group: GroupId,
     upstreams: impl Iterator<Item = &'a Upstream> + Clone,
 ) -> HashMap<Namespace, &'a Upstream> {
-    let name = |upstream: &Upstream| Namespace::host(&upstream.settings.name).ok().filter(|_| upstream.group == group);
-    let declared = upstreams
-        .clone()
-        .filter(|upstream| upstream.group == group)
-        .map(|upstream| (upstream.settings.stands_for.clone(), upstream));
-    let named = upstreams.clone().map(|upstream| (name(upstream), upstream));
-    let addressed = upstreams.flat_map(|upstream| {
+    let own = upstreams.clone().filter(|upstream| upstream.group == group);
+    let declared = own.clone().map(|upstream| (upstream.settings.stands_for.clone(), upstream));
+    let named = own.clone().map(|upstream| (Namespace::host(&upstream.settings.name).ok(), upstream));
+    let addressed = own.chain(upstreams).flat_map(|upstream| {
         [(upstream.settings.stands_for.clone(), upstream), (upstream.settings.url.namespace(), upstream)]
     });
     let mut by_namespace = HashMap::new();
@@ -94,5 +91,13 @@ mod tests {
         assert_eq!(found[&"index.docker.io".parse().unwrap()].id, UpstreamId(2));
         let in_another_group = by_namespace(GroupId(2), upstreams.iter());
         assert_eq!(in_another_group[&Namespace::docker_hub()].id, UpstreamId(1), "the lookup order decides");
+    }
+
+    #[test]
+    fn an_upstream_of_the_group_comes_before_one_of_another_group() {
+        let mut shared = Upstream { group: GroupId(2), ..upstream(1, "shared", "https://shared.example") };
+        shared.settings.stands_for = "private.example".parse().ok();
+        let upstreams = [shared, upstream(2, "private", "https://private.example")];
+        assert_eq!(by_namespace(GroupId(1), upstreams.iter())[&"private.example".parse().unwrap()].id, UpstreamId(2));
     }
 }

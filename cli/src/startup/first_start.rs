@@ -5,7 +5,7 @@ use roadstead_proto::domain::command::Bootstrap;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::object::DEFAULT_GROUP;
 use roadstead_proto::domain::registry::{Registry, RegistryId};
-use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings};
+use roadstead_proto::domain::upstream::{ApprovedSettings, Upstream, UpstreamSettings};
 
 use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
@@ -33,6 +33,7 @@ fn sealed(upstream: &InitialUpstream, keyring: &Keyring) -> Result<UpstreamSetti
         owns: upstream.owns.clone(),
         ca: upstream.ca.as_deref().map(Into::into),
         stands_for: upstream.stands_for.clone(),
+        approved: ApprovedSettings { stands_for: upstream.stands_for.is_some(), hardened: upstream.hardened },
         hardened: upstream.hardened,
         counterparts: upstream.counterparts.clone(),
         ..UpstreamSettings::new(&*upstream.name, upstream.url.clone())

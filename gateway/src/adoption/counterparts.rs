@@ -56,6 +56,7 @@ impl GroupUpstreams {
 
     /// Where to look for the counterpart of an image that came from `source`, in order.
     pub(super) fn candidates(&mut self, image: &PulledImage, source: &UpstreamSettings) -> Vec<Candidate> {
+        let may_be_private = Self::may_be_private(&image.repository, source);
         let qualified = self.exceptions.entry(image.upstream).or_insert_with(|| {
             let namespaces: Vec<Namespace> = source.namespaces().collect();
             let hardened = self.views.values().filter(|view| view.upstream.settings.hardened);
@@ -65,27 +66,31 @@ impl GroupUpstreams {
         });
         let exception = qualified
             .iter()
+            // The owner of a shared upstream could spell out a name by the exceptions that match it.
+            .filter(|(view, _)| view.guest.is_none() || !may_be_private)
             .find_map(|(view, exceptions)| Some((view, exceptions.find(&image.repository, image.tag.as_ref())?)));
         let mut candidates: Vec<Candidate> = match exception {
             Some((view, exception)) => exception.counterpart.iter().map(|name| by_exception(view, name)).collect(),
-            None => self.by_name(&image.repository, source),
+            // A request for a list of tags shows the name to the upstream.
+            None if may_be_private => Vec::new(),
+            None => self.by_name(&image.repository),
         };
         // A digest says nothing about the version.
         candidates.retain(|one| (one.tag.is_some() || image.tag.is_some()) && one.allows(one.tag.as_ref()));
         candidates
     }
 
-    /// A request for a list of tags shows the name to the upstream, so names that may be private have no candidates.
-    fn by_name(&self, repository: &RepositoryName, source: &UpstreamSettings) -> Vec<Candidate> {
+    fn may_be_private(repository: &RepositoryName, source: &UpstreamSettings) -> bool {
         let is_official = repository.as_str().starts_with("library/");
         let is_public_host =
             source.url.namespace().is_some_and(|host| host.is_docker_hub() || PUBLIC_HOSTS.contains(&host.as_str()));
         let is_public = (is_official && (source.is_docker_hub() || source.credentials.is_none()))
             || (is_public_host && source.credentials.is_none());
         // An upstream with owned names has delivered only those, even if no registry uses it any more.
-        if !is_public || !source.owns.patterns().is_empty() {
-            return Vec::new();
-        }
+        !is_public || !source.owns.patterns().is_empty()
+    }
+
+    fn by_name(&self, repository: &RepositoryName) -> Vec<Candidate> {
         let owners = self.views.values().filter(|view| view.policy.owns(repository));
         let owners: Vec<UpstreamId> = owners.map(|view| view.upstream.id).collect();
         let short = repository.as_str().strip_prefix("library/").and_then(|name| name.parse().ok());
@@ -176,6 +181,19 @@ mod tests {
             };
             let candidates = group([hardened.clone(), owner.clone()]).candidates(&image, &source);
             assert_eq!(candidates.iter().map(text).collect::<Vec<_>>(), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn exceptions_of_another_group_apply_to_public_names_only() {
+        let counterparts = CounterpartExceptions::parse(&["** = probe"]).unwrap();
+        for (source, expected) in [(at("quay.io"), 1), (signed_in("quay.io"), 0)] {
+            let shared = UpstreamSettings { hardened: true, counterparts: counterparts.clone(), ..at("dhi.io") };
+            let mut upstreams = group([shared, source.clone()]);
+            Arc::make_mut(upstreams.views.get_mut(&UpstreamId(1)).unwrap()).guest = Some(GroupId(2));
+            let repository = "corp/app".parse().unwrap();
+            let image = PulledImage { group: GroupId(2), upstream: UpstreamId(2), repository, tag: "1".parse().ok() };
+            assert_eq!(upstreams.candidates(&image, &source).len(), expected);
         }
     }
 }

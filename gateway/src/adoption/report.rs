@@ -7,7 +7,7 @@ use std::time::Duration;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::daily::{AccountName, UseCounts};
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
-use roadstead_proto::domain::upstream::UpstreamSettings;
+use roadstead_proto::domain::upstream::Upstream;
 use tokio::time::Instant;
 
 use super::closest_tag::closest_tag;
@@ -42,7 +42,7 @@ pub struct AdoptionReport<'a> {
     wait_until: Instant,
     groups: HashMap<GroupId, GroupUpstreams>,
     /// Includes upstreams that no registry uses any more.
-    upstreams: HashMap<UpstreamId, &'a UpstreamSettings>,
+    upstreams: HashMap<UpstreamId, &'a Upstream>,
     lookups: HashMap<PulledImage, Lookup>,
     /// The newest first, here and in `teams`.
     weeks: Vec<AdoptionWeek>,
@@ -66,7 +66,7 @@ impl<'a> AdoptionReport<'a> {
             lists,
             wait_until: Instant::now() + LISTS_WAIT,
             groups,
-            upstreams: configuration.upstreams.iter().map(|upstream| (upstream.id, &upstream.settings)).collect(),
+            upstreams: configuration.upstreams.iter().map(|upstream| (upstream.id, upstream)).collect(),
             lookups: HashMap::new(),
             weeks: Vec::new(),
             teams: HashMap::new(),
@@ -88,7 +88,8 @@ impl<'a> AdoptionReport<'a> {
         self.look_up(&week.pulls).await;
         let mut total = AdoptionCounts::default();
         for AccountPulls { image, account, counts } in week.pulls {
-            let is_hardened = self.upstreams.get(&image.upstream).is_some_and(|source| source.hardened);
+            let is_hardened =
+                self.upstreams.get(&image.upstream).is_some_and(|source| source.is_hardened_for(image.group));
             let is_replaceable = matches!(self.lookups.get(&image), Some(Lookup::Found(_)));
             let pulls = AdoptionCounts {
                 pulls: counts.pulls,
@@ -113,7 +114,11 @@ impl<'a> AdoptionReport<'a> {
     async fn look_up(&mut self, pulls: &[AccountPulls]) {
         let mut searches = Vec::new();
         for AccountPulls { image, .. } in pulls {
-            let Some(source) = self.upstreams.get(&image.upstream).filter(|source| !source.hardened) else { continue };
+            let Some(source) =
+                self.upstreams.get(&image.upstream).filter(|source| !source.is_hardened_for(image.group))
+            else {
+                continue;
+            };
             let Some(group) = self.groups.get_mut(&image.group) else { continue };
             if self.lookups.contains_key(image) {
                 continue;
@@ -123,7 +128,7 @@ impl<'a> AdoptionReport<'a> {
                 break;
             }
             self.lookups.insert(image.clone(), Lookup::Unchecked);
-            searches.push((image, group.candidates(image, source)));
+            searches.push((image, group.candidates(image, &source.settings)));
         }
         let candidates: Vec<&Candidate> = searches.iter().flat_map(|(_, candidates)| candidates).collect();
         self.lists.load(candidates, self.wait_until).await;

@@ -89,6 +89,12 @@ impl ClientBody {
                     return Some(Ok(piece));
                 }
                 SourceItem::Bytes(None) => return None,
+                SourceItem::Bytes(Some(Err(BodyFailure::Fill(FillError::Upstream { fault, .. })))) => {
+                    // The failure names the upstream that started the download, which may be of another group.
+                    let own = permit.registry().upstream(self.upstream);
+                    let upstream = own.map(|view| view.upstream.settings.name.clone()).unwrap_or_default();
+                    Some(FillError::Upstream { upstream, fault }.into())
+                }
                 SourceItem::Bytes(Some(Err(failure))) => Some(failure),
                 SourceItem::Elsewhere => None,
             };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use roadstead_proto::domain::counterpart::CounterpartExceptions;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::namespace::Namespace;
+use roadstead_proto::domain::principal::Role;
 use roadstead_proto::domain::rule::OwnedImages;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::{Credentials, UpstreamSettings, UpstreamUrl};
@@ -22,7 +23,7 @@ pub(super) fn url(fields: &ConnectionFields) -> Result<Option<UpstreamUrl>, ApiE
 }
 
 /// Applies all fields except for the address and the credentials.
-pub(super) fn apply(fields: &FullUpstreamFields, settings: &mut UpstreamSettings) -> Result<(), ApiError> {
+pub(super) fn apply(fields: &FullUpstreamFields, by: Role, settings: &mut UpstreamSettings) -> Result<(), ApiError> {
     // The maximum of GitLab's database column, some 245,000 years.
     const HOURS_MAX: u64 = i32::MAX as u64;
     if let Some(text) = &fields.common.name {
@@ -57,9 +58,13 @@ pub(super) fn apply(fields: &FullUpstreamFields, settings: &mut UpstreamSettings
     }
     if let Some(name) = &fields.stands_for {
         let namespace = (!name.is_empty()).then(|| Namespace::host(name));
-        settings.stands_for = namespace.transpose().map_err(|error| ApiError::field("stands_for", error))?;
+        let namespace = namespace.transpose().map_err(|error| ApiError::field("stands_for", error))?;
+        settings.approved.stands_for &= settings.stands_for == namespace;
+        settings.approved.stands_for |= by == Role::Admin;
+        settings.stands_for = namespace;
     }
     if let Some(hardened) = fields.hardened {
+        settings.approved.hardened = hardened && (settings.approved.hardened || by == Role::Admin);
         settings.hardened = hardened;
     }
     if let Some(texts) = &fields.counterparts {

@@ -5,7 +5,7 @@ use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::principal::{Role, TokenHash};
 use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
+use roadstead_proto::domain::upstream::{ApprovedSettings, Upstream, UpstreamSettings, UpstreamUrl};
 use tracing::{info, warn};
 use url::Host;
 
@@ -106,7 +106,7 @@ pub(super) async fn new_settings(call: &Call, mut fields: FullUpstreamFields) ->
     let connection = std::mem::take(&mut fields.common.connection);
     let url = upstream_settings::url(&connection)?.ok_or_else(|| ApiError::missing("url"))?;
     let mut settings = UpstreamSettings::new("", url);
-    upstream_settings::apply(&fields, &mut settings)?;
+    upstream_settings::apply(&fields, call.caller.role, &mut settings)?;
     let credentials = credentials(call, connection)?.pair()?;
     settings.credentials = credentials.map(|pair| pair.seal(&call.manage.keyring)).transpose()?;
     permitted(call, &settings.url).await?;
@@ -167,34 +167,14 @@ pub(super) async fn update_upstream(
     call: &Call,
     fields: FullUpstreamFields,
 ) -> Result<(Upstream, Configuration), ApiError> {
-    let configuration = call.configuration().await?;
-    let upstream = call.upstream(&configuration, call.id())?;
+    let upstream = call.upstream(&call.configuration().await?, call.id())?;
     let url = upstream_settings::url(&fields.common.connection)?;
     // An unchanged address is not checked again. It may have been closed since it was set, and the other fields must
     // remain changeable.
     if let Some(url) = url.as_ref().filter(|url| !upstream.settings.url.is_same_address(url)) {
         permitted(call, url).await?;
     }
-    let may_claim_names = call.caller.role == Role::Admin || !is_shared(&configuration, &upstream);
-    let settings = |upstream: &Upstream| {
-        let settings = changed(call, &fields, url.as_ref(), upstream)?;
-        // The owner could otherwise take over the images of any registry in the pulls of other groups.
-        if !may_claim_names && settings.stands_for != upstream.settings.stands_for {
-            return Err(ApiError::field(
-                "stands_for",
-                "can only be changed by an admin, because other groups use this upstream",
-            ));
-        }
-        Ok(settings)
-    };
-    amend(call, upstream, settings).await
-}
-
-/// Whether a registry of another group uses the upstream.
-fn is_shared(configuration: &Configuration, upstream: &Upstream) -> bool {
-    let is_foreign =
-        |id| configuration.registries.iter().any(|registry| registry.id == id && registry.group != upstream.group);
-    configuration.links.iter().any(|link| link.upstream == upstream.id && is_foreign(link.registry))
+    amend(call, upstream, |upstream| changed(call, &fields, url.as_ref(), upstream)).await
 }
 
 /// The settings of an upstream after a change.
@@ -216,7 +196,10 @@ fn changed(
     if let Some(url) = url {
         settings.url = url.clone();
     }
-    upstream_settings::apply(fields, &mut settings)?;
+    if has_moved && call.caller.role != Role::Admin {
+        settings.approved = ApprovedSettings::default();
+    }
+    upstream_settings::apply(fields, call.caller.role, &mut settings)?;
     Ok(settings)
 }
 

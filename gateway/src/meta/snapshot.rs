@@ -231,7 +231,10 @@ impl Snapshot {
             if let (Some((registry, linked)), Some(view)) =
                 (registries.get_mut(&link.registry), views.get(&link.upstream))
             {
-                let of_guest = || Arc::new(UpstreamView { guest: Some(registry.group), ..UpstreamView::clone(view) });
+                let of_guest = || {
+                    let upstream = view.upstream.used_by(registry.group);
+                    Arc::new(UpstreamView { guest: Some(registry.group), upstream, ..UpstreamView::clone(view) })
+                };
                 linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_guest() });
             }
         }

@@ -57,15 +57,14 @@ pub(super) fn apply(
     if !view.has_rules {
         return (Arc::clone(view), None);
     }
-    let owns = |upstream: &Arc<UpstreamView>| upstream.policy.owns(repository);
-    // An upstream of another group owns names only against the upstreams after it. Its group could otherwise take over the
-    // names of all upstreams of this registry.
-    let is_of_group = |upstream: &Arc<UpstreamView>| upstream.upstream.group == view.registry.group;
-    let mut is_owned = view.upstreams.iter().any(|upstream| owns(upstream) && is_of_group(upstream));
+    // An upstream of another group owns names only against the upstreams after it, and is never asked for those that an upstream
+    // of this group owns. Its group could otherwise take over the names of all upstreams of this registry.
+    let is_owned_in_group = view.upstreams.iter().any(|one| one.guest.is_none() && one.policy.owns(repository));
+    let mut is_owned = is_owned_in_group;
     let mut denials = Vec::new();
     let mut allowed = Vec::new();
     for upstream in &view.upstreams {
-        if owns(upstream) {
+        if upstream.policy.owns(repository) && !(is_owned_in_group && upstream.guest.is_some()) {
             is_owned = true;
         } else if is_owned || !upstream.upstream.settings.owns.patterns().is_empty() {
             continue;
@@ -99,12 +98,12 @@ pub(super) fn substitute(
     repository: &RepositoryName,
 ) -> Option<Arc<RegistryView>> {
     let url = &other_owner(named, repository)?.upstream.settings.url;
-    let mut same = whole.upstreams.iter().filter(|view| {
+    let same = whole.upstreams.iter().filter(|view| {
         let settings = &view.upstream.settings;
         let mut served = settings.stands_for.clone().into_iter().chain(settings.url.namespace());
         settings.url.is_same_address(url) || served.any(|own| own.is_same_registry(namespace))
     });
-    let next = same.find(|view| !view.policy.excludes(repository))?;
+    let next = same.filter(|view| !view.policy.excludes(repository)).min_by_key(|view| view.guest.is_some())?;
     Some(Arc::new(RegistryView::narrowed(&whole.registry, &whole.label, next)))
 }
 
@@ -135,7 +134,11 @@ mod tests {
             let epoch = Epoch(1);
             let now = Timestamp(0);
             let upstream = Upstream { id: UpstreamId(id), group, settings, epoch, created_at: now, updated_at: now };
-            Arc::new(UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous))
+            let guest = (group != GroupId(1)).then_some(GroupId(1));
+            Arc::new(UpstreamView {
+                guest,
+                ..UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous)
+            })
         };
         let registry = Registry {
             id: RegistryId(1),
@@ -155,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn an_upstream_of_another_group_takes_no_names_from_those_before_it() {
+    fn an_upstream_of_another_group_takes_no_names_from_those_before_it_or_from_an_owner() {
         assert_eq!(asked(&[(1, false), (1, true), (1, false)]), [2]);
         assert_eq!(asked(&[(1, false), (2, true), (1, false)]), [1, 2]);
-        assert_eq!(asked(&[(2, true), (1, false), (1, true)]), [1, 3]);
+        assert_eq!(asked(&[(2, true), (1, false), (1, true)]), [3]);
         assert_eq!(asked(&[(1, false), (2, false)]), [1, 2]);
     }
 }

@@ -294,6 +294,28 @@ impl Upstream {
     pub fn source(&self) -> SourceId {
         self.settings.source()
     }
+
+    /// The upstream as the registries of a group use it. Other groups get only approved settings.
+    #[must_use]
+    pub fn used_by(&self, group: GroupId) -> Self {
+        let mut upstream = self.clone();
+        upstream.settings.stands_for.take_if(|_| group != self.group && !self.settings.approved.stands_for);
+        upstream.settings.hardened = self.is_hardened_for(group);
+        upstream
+    }
+
+    /// Whether its images count as hardened in the reports of a group.
+    pub fn is_hardened_for(&self, group: GroupId) -> bool {
+        self.settings.hardened && (group == self.group || self.settings.approved.hardened)
+    }
+}
+
+/// The settings that an admin has made for the upstream's address. They draw requests for the images of other upstreams, so they
+/// apply in other groups only then.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ApprovedSettings {
+    pub stands_for: bool,
+    pub hardened: bool,
 }
 
 /// The configurable settings of an upstream.
@@ -322,6 +344,7 @@ pub struct UpstreamSettings {
     pub ca: Option<Arc<str>>,
     /// The registry that it is a mirror of.
     pub stands_for: Option<Namespace>,
+    pub approved: ApprovedSettings,
     /// Whether its images count as hardened in reports. Pulls do not depend on it.
     pub hardened: bool,
     /// Which of its images replace others, where names and tags do not show it.
@@ -414,6 +437,7 @@ impl UpstreamSettings {
             owns: OwnedImages::default(),
             ca: None,
             stands_for: None,
+            approved: ApprovedSettings::default(),
             hardened: false,
             counterparts: CounterpartExceptions::default(),
         }

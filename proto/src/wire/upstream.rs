@@ -12,7 +12,7 @@ use crate::domain::registry::{GroupId, UpstreamId};
 use crate::domain::rule::OwnedImages;
 use crate::domain::secret::SealedSecret;
 use crate::domain::time::Timestamp;
-use crate::domain::upstream::{Credentials, OnError, OnNotFound, Upstream, UpstreamSettings};
+use crate::domain::upstream::{ApprovedSettings, Credentials, OnError, OnNotFound, Upstream, UpstreamSettings};
 
 impl Record for SealedSecret {
     type Message = pb::SealedSecret;
@@ -82,6 +82,8 @@ impl Record for UpstreamSettings {
             owns: self.owns.patterns().iter().map(|pattern| pattern.as_str().to_owned()).collect(),
             ca: self.ca.as_deref().map(str::to_owned),
             stands_for: self.stands_for.as_ref().map(ToString::to_string),
+            stands_for_is_approved: self.approved.stands_for,
+            hardened_is_approved: self.approved.hardened,
             hardened: self.hardened,
             counterparts: self.counterparts.texts(),
         }
@@ -114,6 +116,7 @@ impl Record for UpstreamSettings {
                 .map(|name| name.parse())
                 .transpose()
                 .map_err(|_| DecodeError::field(NAME, "stands_for"))?,
+            approved: ApprovedSettings { stands_for: m.stands_for_is_approved, hardened: m.hardened_is_approved },
             hardened: m.hardened,
             counterparts: CounterpartExceptions::parse(&m.counterparts)
                 .map_err(|_| DecodeError::field(NAME, "counterparts"))?,

@@ -4,6 +4,7 @@ use reqwest::Method;
 use roadstead_gateway::api::{
     FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry,
 };
+use roadstead_proto::domain::text::shell_word;
 use serde_json::{Value, json};
 
 use crate::client::api::{Api, Received};
@@ -33,8 +34,20 @@ pub(super) async fn add(
         positioned(&upstream, &registry, api.change(action, Method::POST, LINKS_ACROSS_GROUPS, &fields).await?);
     let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
     let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
+    if registry.group() == upstream.group() {
+        return Ok(output);
+    }
+    let output = match &upstream.stands_for {
+        Some(name) => output.and(&format!(
+            "It stands for {}, in this registry only if an admin has set that: `roadstead upstream update {} --stands-for {}`.\n",
+            cell(name),
+            upstream.id(),
+            shell_word(name)
+        )),
+        None => output,
+    };
     // Also if the gateway's own setting opens all registries.
-    if registry.needs_token || registry.group() == upstream.group() {
+    if registry.needs_token {
         return Ok(output);
     }
     Ok(output.and("Clients without a token can now pull its images through this registry, with the stored password.\n"))

@@ -59,8 +59,9 @@ fn mirrors(configuration: &Configuration, registry: &Registry) -> Vec<String> {
     let links = configuration.links.iter().filter(|link| link.registry == registry.id);
     let upstreams =
         links.filter_map(|link| configuration.upstreams.iter().find(|upstream| upstream.id == link.upstream));
+    let upstreams: Vec<_> = upstreams.map(|upstream| upstream.used_by(registry.group)).collect();
     let mut names: Vec<String> =
-        by_namespace(registry.group, upstreams).into_keys().map(|name| name.to_string()).collect();
+        by_namespace(registry.group, upstreams.iter()).into_keys().map(|name| name.to_string()).collect();
     names.sort();
     names
 }

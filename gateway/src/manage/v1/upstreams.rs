@@ -76,7 +76,7 @@ pub(super) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<
     configuration.links.iter().filter(|link| registries.contains(&link.registry)).map(|link| link.upstream).collect()
 }
 
-/// The settings of an upstream. Other groups see neither its user name nor the registries of its group.
+/// The settings of an upstream. Other groups see those that apply to them, without its user name and the registries of its group.
 fn shown(
     call: &Call,
     configuration: &Configuration,
@@ -84,7 +84,8 @@ fn shown(
     limits: &HashMap<UpstreamId, PullLimit>,
     upstream: &Upstream,
 ) -> FullUpstream {
-    let mut shown = FullUpstream::new(configuration, upstream);
+    let group = if call.caller.can_see(upstream.group) { upstream.group } else { call.caller.group };
+    let mut shown = FullUpstream::new(configuration, &upstream.used_by(group));
     shown.failure = failure(call, configuration, failing, upstream);
     shown.pull_limit = limits.get(&upstream.id).cloned();
     shown.common = call.shown_upstream(upstream);

@@ -107,26 +107,41 @@ async fn an_admin_shares_an_upstream_with_another_group() {
 }
 
 #[tokio::test]
-async fn only_an_admin_changes_what_a_shared_upstream_stands_for() {
+async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_admin_has_set_it() {
     let office = ManagementWorld::open().await;
     let path = "/api/v1/upstreams/1";
     let reason = "is not a registry name: expected a host such as docker.io, optionally with a port";
     office.maintainer().patch(path, json!({ "stands_for": "hub" })).await.refused("stands_for", reason);
-    assert_eq!(
-        office.maintainer().patch(path, json!({ "stands_for": "Docker.io" })).await.body["stands_for"],
-        "docker.io"
-    );
+    assert_eq!(office.maintainer().patch(path, json!({ "stands_for": "Quay.io" })).await.body["stands_for"], "quay.io");
     office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
-    let mirrors = office.other_maintainer().get("/api/v1/registries/2").await.body["mirrors"].clone();
-    assert!(mirrors.as_array().unwrap().contains(&json!("docker.io")), "{mirrors}");
+    let guest = office.other_maintainer();
+    let moved = format!("{}/moved", office.world.upstream().url());
+    for (client, change, host, applies) in [
+        (office.admin(), json!({ "hardened": true }), "quay.io", false),
+        (office.admin(), json!({ "stands_for": "quay.io" }), "quay.io", true),
+        (office.maintainer(), json!({ "stands_for": "quay.io", "on_error": "next" }), "quay.io", true),
+        (office.maintainer(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", false),
+        (office.admin(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", true),
+        (office.maintainer(), json!({ "url": moved }), "ghcr.io", false),
+    ] {
+        assert_eq!(client.patch(path, change.clone()).await.status, 200);
+        let explained = guest.get(&format!("/api/v1/explain?registry_id=2&image={host}/a")).await;
+        let mirrors = guest.get("/api/v1/registries/2").await.body["mirrors"].clone();
+        let is_listed = mirrors.as_array().unwrap().contains(&json!(host));
+        let is_shown = guest.get(path).await.body["stands_for"] == host;
+        assert_eq!([explained.status == 200, is_listed, is_shown], [applies; 3], "{change}");
+    }
+}
 
-    let reason = "can only be changed by an admin, because other groups use this upstream";
-    office.maintainer().patch(path, json!({ "stands_for": "quay.io" })).await.refused("stands_for", reason);
-    assert_eq!(
-        office.maintainer().patch(path, json!({ "stands_for": "docker.io", "on_error": "next" })).await.status,
-        200
-    );
-    assert_eq!(office.admin().patch(path, json!({ "stands_for": "" })).await.body["stands_for"], json!(null));
+#[tokio::test]
+async fn a_shared_upstream_is_hardened_for_other_groups_only_if_an_admin_has_marked_it() {
+    let office = ManagementWorld::open().await;
+    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    for (client, expected) in [(office.maintainer(), 0), (office.admin(), 1), (office.maintainer(), 1)] {
+        assert_eq!(client.patch("/api/v1/upstreams/1", json!({ "hardened": true })).await.status, 200);
+        let report = office.other_maintainer().get("/api/v1/adoption").await.body;
+        assert_eq!(report["hardened_upstreams"].as_array().unwrap().len(), expected);
+    }
 }
 
 #[tokio::test]

@@ -74,6 +74,28 @@ async fn a_story_continues_the_steps_that_were_explained() {
 }
 
 #[tokio::test]
+async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
+    let world = World::with(vec![Config::default()], |settings| settings[0].name = "confidential".to_owned()).await;
+    let office = ManagementWorld::over(world).await;
+    let world = &office.world;
+    let image = Image::builder(1).layers(&[300_000]).build();
+    world.upstream().push("a", "1", &image);
+    let own = json!({ "name": "ours", "url": world.upstream().url() });
+    assert_eq!(office.other_maintainer().post("/api/v1/registries/2/upstreams", own).await.status, 201);
+    world.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
+    let layer = crate::world::blob("a", image.layers()[0].digest());
+    let _first = world.begin(&layer).await;
+    let url = format!("{}/v2/virtual_registries/container/2/{layer}", world.base());
+    let joined = world.send(Method::GET, &url, &[]).await.unwrap();
+    assert_eq!(joined.status(), 200);
+    let request = joined.headers()["x-request-id"].to_str().unwrap().to_owned();
+    world.upstream().stop().await;
+    assert!(joined.bytes().await.is_err());
+    let story = office.other_maintainer().story(&request).await.to_string();
+    assert!(story.contains("`ours`") && !story.contains("confidential"), "{story}");
+}
+
+#[tokio::test]
 async fn each_answer_of_an_upstream_has_its_cause() {
     for (fault, cause) in [
         (Fault::new(Effect::Disconnect), "upstream_unavailable"),

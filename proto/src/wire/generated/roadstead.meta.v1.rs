@@ -148,6 +148,10 @@ pub struct UpstreamSettings {
     pub ca: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "12")]
     pub stands_for: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "16")]
+    pub stands_for_is_approved: bool,
+    #[prost(bool, tag = "17")]
+    pub hardened_is_approved: bool,
     #[prost(bool, tag = "13")]
     pub hardened: bool,
     #[prost(string, repeated, tag = "14")]

@@ -39,7 +39,7 @@ use crate::domain::secret::SealedSecret;
 use crate::domain::text::{Description, DisplayName};
 use crate::domain::time::Timestamp;
 use crate::domain::upstream::UpstreamSettings;
-use crate::domain::upstream::{Base, CredentialId, Credentials, OnError, OnNotFound, SourceId};
+use crate::domain::upstream::{ApprovedSettings, Base, CredentialId, Credentials, OnError, OnNotFound, SourceId};
 
 pub(super) fn digest() -> impl Strategy<Value = Digest> {
     (any::<bool>(), any::<[u8; 32]>(), any::<[u8; 32]>()).prop_map(|(long, a, b)| match long {
@@ -139,6 +139,7 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
             owns,
             ca: next.then(|| "pem".into()),
             stands_for: gone.then(|| "quay.io".parse().expect("a host")),
+            approved: ApprovedSettings { stands_for: gone, hardened: next },
             hardened: next,
             counterparts: CounterpartExceptions::parse(&["a:* = b:1", "c = none"][..2 * usize::from(gone)])
                 .expect("exceptions"),

@@ -99,8 +99,10 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<FullUpstre
         rules: None,
         owns: Some(form.words("owns")),
         ca: text("ca"),
-        stands_for: text("stands_for"),
-        hardened: Some(form.has("hardened")),
+        // Only changes are sent, because an admin who sends these approves them for other groups.
+        stands_for: text("stands_for")
+            .filter(|_| stored.is_none_or(|old| old.stands_for != form.optional("stands_for"))),
+        hardened: Some(form.has("hardened")).filter(|new| stored.is_none_or(|old| old.hardened != *new)),
         counterparts: Some(form.lines("counterparts")),
     })
 }
