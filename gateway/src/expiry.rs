@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus::{IntGaugeVec, Opts, Registry};
-use roadstead_proto::domain::registry::GroupId;
+use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::time::Timestamp;
 use tracing::warn;
 
@@ -20,6 +20,7 @@ pub enum Expiring {
     UpstreamCa {
         /// Its name with its group.
         upstream: String,
+        id: UpstreamId,
         group: GroupId,
     },
     Token {
@@ -46,10 +47,10 @@ impl Expiring {
                 days_left,
                 "the certificate {state}, or another one in its file: replace its files, a restart is not needed"
             ),
-            Self::UpstreamCa { upstream, .. } => warn!(
+            Self::UpstreamCa { id, .. } => warn!(
                 certificate = self.name(),
                 days_left,
-                "the certificate {state}: replace it with `roadstead upstream update '{upstream}' --upstream-ca FILE`"
+                "the certificate {state}: replace it with `roadstead upstream update {id} --upstream-ca FILE`"
             ),
             Self::Token { name, group_path, .. } => warn!(
                 token = name,

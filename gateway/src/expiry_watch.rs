@@ -40,8 +40,9 @@ pub(crate) fn authorities(snapshot: &Snapshot, includes: impl Fn(&Expiring) -> b
     let upstreams: BTreeMap<_, _> = snapshot.upstreams().map(|view| (view.upstream.id, view)).collect();
     let watched = upstreams.into_values().filter_map(|view| {
         let upstream = &view.upstream;
-        let expiring = Some(Expiring::UpstreamCa { upstream: view.label.with_group(), group: upstream.group })
-            .filter(&includes)?;
+        let expiring =
+            Some(Expiring::UpstreamCa { upstream: view.label.with_group(), id: upstream.id, group: upstream.group })
+                .filter(&includes)?;
         Some((expiring, Certificates::from_pem(upstream.settings.ca.as_ref()?.as_bytes()).ok()?.expires_at()?))
     });
     watched.collect()

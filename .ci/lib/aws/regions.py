@@ -280,6 +280,11 @@ if IS_LONG:
             pull(gateways[0].region, "first")
         terminated.result()
 
+with check("a gateway takes no file name from a secret"):
+    arn = next(arn for arn in cloud.secrets if "/gateway-certificate-" in arn)
+    cloud.secrets[arn] = json.dumps(json.loads(cloud.secrets[arn]) | {"../planted": "text"})
+    gateways[-1].run("bash", "-ec", "/usr/local/sbin/roadstead-aws renew; test ! -e /run/planted")
+
 with check("the IAM policies allowed every call, and refuse the key of the authority to a gateway"):
     equal([], cloud.denied)
     script = "import runpy; runpy.run_path('/usr/local/sbin/roadstead-aws')['read_secret']('authority')"

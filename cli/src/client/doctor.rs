@@ -15,13 +15,14 @@ use std::path::{Path, PathBuf};
 use roadstead_gateway::api::{Caller, Expiry, FullRegistry, FullUpstream};
 use roadstead_gateway::expiry::{WARN_DAYS, days_until};
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::domain::upstream::UpstreamSettings;
 use serde_json::json;
 
 use super::api::{Api, Readiness, Received};
 use super::find::{Named as _, registry};
-use super::names::{self, Names, argument};
+use super::names::{self, Names};
 use super::output::{CommandOutput, cell};
 use super::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, Runtime, containerd};
 use super::{ClientError, failure};
@@ -308,7 +309,7 @@ fn client(
                 "its `{by}` sends pulls of {missing} to Roadstead, but registry `{registry}` has no such upstream, so the client \
                  pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {}`, or mark a mirror \
                  with `roadstead upstream update NAME --stands-for REGISTRY`",
-                argument(registry)
+                shell_word(registry)
             );
             Check::new(runtime.name(), false, says)
         }

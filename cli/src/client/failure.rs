@@ -1,8 +1,8 @@
 //! The sentence about an upstream that fails.
 
 use roadstead_gateway::api::UpstreamFailure;
+use roadstead_proto::domain::text::shell_word;
 
-use super::names::argument;
 use super::output::{cell, time};
 
 /// What failed, and what to do next. `name` is a name that commands accept.
@@ -11,12 +11,12 @@ pub(super) fn sentence(name: &str, failure: &UpstreamFailure) -> String {
     let remedy = if *refuses_credentials {
         format!(
             "a maintainer of its group stores new ones with `roadstead upstream update {} --password-file FILE`",
-            argument(name)
+            shell_word(name)
         )
     } else {
         format!(
             "the next pull that works ends this; `roadstead upstream test {}` shows an admin the cause",
-            argument(name)
+            shell_word(name)
         )
     };
     format!("upstream `{name}` fails: {} (at {}, gateway {}); {remedy}", cell(cause), time(at), cell(gateway))

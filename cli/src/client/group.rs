@@ -3,12 +3,12 @@
 use reqwest::Method;
 use roadstead_gateway::api::{Caller, FullRegistry, Group, Registry, RegistryFields, Role};
 use roadstead_proto::domain::registry::{GroupError, GroupRef};
+use roadstead_proto::domain::text::shell_word;
 use serde_json::json;
 
 use super::ClientError;
 use super::api::{Api, ApiError, Received, segment};
 use super::find::{Named as _, identify};
-use super::names::argument;
 use super::output::{Column, CommandOutput, cell, time};
 use crate::written::shown;
 
@@ -73,10 +73,11 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result<Comma
     let group = find(api, &action, path).await?.ok_or_else(|| refused("the server does not list it"))?;
     let next = format!(
         "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream add NAME URL --registry {}\n      \
-         roadstead token create NAME --group {path}\n",
+         roadstead token create NAME --group {}\n",
         cell(&registry.common.name),
         cell(&registry.pull_prefix),
-        identify::<FullRegistry>(api, &id.to_string()).await.map(|registry| argument(&registry.name))?,
+        identify::<FullRegistry>(api, &id.to_string()).await.map(|registry| shell_word(&registry.name))?,
+        shell_word(path),
     );
     Ok(CommandOutput::one(&COLUMNS, group).and(&next))
 }

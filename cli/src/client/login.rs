@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use roadstead_gateway::api::Caller;
 use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::text::shell_word;
 use serde_json::{Map, Value, json};
 use url::Url;
 
@@ -39,7 +40,7 @@ pub(crate) enum LoginError {
     Docker { path: PathBuf, source: io::Error },
     #[error(
         "docker needs the program {PROGRAM} in a directory of PATH; create it with `sudo ln -s {} /usr/local/bin/{PROGRAM}`, \
-         then run the command again", program.display()
+         then run the command again", shell_word(program.display())
     )]
     NoHelper { program: PathBuf },
 }

@@ -86,6 +86,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use roadstead_gateway::seal::SealError;
+use roadstead_proto::domain::text::shell_word;
 
 use crate::exit::{OutputError, print};
 use crate::startup::process::ProcessError;
@@ -280,7 +281,7 @@ pub(crate) enum ClientError {
     NoUsername(String),
     #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
     NoImage(String),
-    #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {0}`")]
+    #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {word}`", word = shell_word(.0))]
     UnknownHost(String),
     #[error("not cached: {0}; `roadstead cache list` shows what is")]
     NotCached(String),

@@ -4,7 +4,6 @@
 //! other groups stay unknown.
 
 use std::collections::HashMap;
-use std::path::Path;
 
 use roadstead_gateway::api::{FullRegistry, FullUpstream, Group};
 use roadstead_proto::domain::label::Label;
@@ -12,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::api::{Api, ApiError, Received};
 use super::output::cell;
-use crate::written::{shell_word, shown};
+use crate::written::shown;
 
 /// An object that commands accept by number or name.
 pub(super) trait Named: DeserializeOwned {
@@ -127,15 +126,22 @@ pub(super) async fn all<T: Named>(api: &Api) -> Result<Received<Vec<T>>, ApiErro
 
 /// The name of an object, in a form that commands accept.
 pub(super) fn name(labels: &HashMap<u64, Label>, id: u64) -> String {
-    match labels.get(&id) {
-        // Commands take digits for a number.
-        Some(label) if label.name.parse::<u64>().is_ok() => shown(&label.with_group()),
-        Some(label) => cell(label),
-        None => cell(id),
-    }
+    let Some(label) = labels.get(&id) else { return cell(id) };
+    // Commands take digits for a number.
+    let name = if label.name.parse::<u64>().is_ok() { label.with_group() } else { label.to_string() };
+    // They would take it for an option, or for the object of another group that has named itself like this label.
+    let is_taken = name != label.name && labels.values().any(|other| other.name == name);
+    if is_taken || name.starts_with('-') { cell(id) } else { shown(&name) }
 }
 
-/// A name as an argument of a suggested command.
-pub(super) fn argument(name: &str) -> String {
-    shell_word(Path::new(name))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_commands_would_misread_is_replaced_by_the_number() {
+        let objects = [(1, "a", "hub"), (2, "b", "hub"), (3, "b", "a/hub"), (4, "b", "--url=http://b.example")];
+        let labels = Label::of_all(&objects);
+        assert_eq!(objects.map(|(id, ..)| name(&labels, id)), ["1", "b/hub", "a/hub", "4"]);
+    }
 }

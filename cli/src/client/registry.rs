@@ -2,11 +2,12 @@
 
 use reqwest::Method;
 use roadstead_gateway::api::{Caller, FullRegistry, FullRegistryFields, Registry, RegistryFields};
+use roadstead_proto::domain::text::shell_word;
 use serde_json::json;
 
 use super::api::{Api, Received, segment};
 use super::find::{Identified, Named as _, find, identify};
-use super::names::{NamedColumn, Names, argument};
+use super::names::{NamedColumn, Names};
 use super::output::{CommandOutput, cell, optional, time, yes_or_no};
 use super::upstream::in_lookup_order;
 use super::{ClientError, PlanError};
@@ -104,7 +105,7 @@ pub(super) async fn run(api: &Api, command: Command) -> Result<CommandOutput, Cl
             let created: Received<Registry> = api.change("create the registry", Method::POST, &path, &fields).await?;
             let registry = identify::<FullRegistry>(api, &created.id.to_string()).await?;
             let created = with_anonymous_pull(api, &registry, &settings).await?;
-            let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", argument(&registry.name));
+            let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", shell_word(&registry.name));
             CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created).and(&next)
         }
         Command::Show { registry } => {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::wire::pb::admin::v1::SnapshotRequest;
 
 use super::call::{Admin, CallError};
 use super::flags::Restore;
 use crate::exit::progress;
-use crate::written::shell_word;
 
 /// Time limit for the next bytes of the stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,7 +68,7 @@ pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<S
     Ok(format!(
         "Wrote {size} bytes to {}. The file contains names, addresses and encrypted passwords: store it and the secret key where \
          only you can read them.\n",
-        shell_word(out)
+        shell_word(out.display())
     ))
 }
 
@@ -77,7 +77,8 @@ pub(super) fn restore(restore: &Restore) -> Result<String, BackupError> {
     let Restore { snapshot, data_dir, node_id, address } = restore;
     progress(format_args!("reading {}", snapshot.display()));
     let cluster = roadstead_node::restore(data_dir, snapshot, *node_id, &address.to_string(), SystemClock.now())?;
-    let data_dir = shell_word(data_dir);
+    let data_dir = shell_word(data_dir.display());
+    let address = shell_word(address);
     Ok(format!(
         "Created {data_dir} for cluster {cluster}, with node {node_id} as its only member.\n\n\
          Next, start this node, and add other nodes with empty data directories:\n\n  \

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::meta::MetaError;
 use roadstead_proto::rpc::dial::DialError;
 use roadstead_proto::rpc::status::{from_status, was_sent};
@@ -50,7 +51,8 @@ pub(crate) enum CallError {
     /// The node that was to found a cluster has lost its data, or another one has founded it.
     #[error(
         "no cluster was initialized, because {other} already is in cluster {cluster}; if {node} has lost its data, remove it there with \
-         `roadstead cluster remove --node {other}`, and add it again"
+         `roadstead cluster remove --node {}`, and add it again",
+        shell_word(other)
     )]
     OtherCluster { node: HostPort, other: HostPort, cluster: String },
     /// The node failed. It may have executed the request.

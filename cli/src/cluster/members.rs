@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::wire::pb::admin::v1::{
     AddNodeRequest, InitRequest, NodeRole, RemoveNodeRequest, StatusResponse, TransferLeaderRequest,
 };
@@ -35,8 +36,9 @@ pub(super) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String,
     Ok(format!(
         "Initialized cluster {}, with the node at {node} as its only member.\n\n\
          Next, start two more nodes, and add each of them:\n\n  \
-         roadstead cluster add --node {node} --id 2 --address HOST:PORT\n",
-        response.cluster
+         roadstead cluster add --node {} --id 2 --address HOST:PORT\n",
+        response.cluster,
+        shell_word(node)
     ))
 }
 

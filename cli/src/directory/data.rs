@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use roadstead_proto::domain::digest::encode_hex;
 use roadstead_proto::domain::lease::GatewayId;
 use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::text::shell_word;
 use rustix::process::geteuid;
 use tracing::warn;
 
 use super::private_file;
-use crate::written::shell_word;
 
 /// The file whose lock reserves the directory.
 const LOCK: &str = "lock";
@@ -144,7 +144,7 @@ pub(crate) fn prepare(path: &Path) -> io::Result<()> {
         warn!(
             "other users of this machine have access to the data directory: run `chmod go-rwx {}`, unless it also holds files \
              of other programs; then set another --data-dir",
-            shell_word(path)
+            shell_word(path.display())
         );
     }
     Ok(())

@@ -6,9 +6,8 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{Path, PathBuf};
 
 use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::text::shell_word;
 use rustix::process::geteuid;
-
-use crate::written::shell_word;
 
 /// Read and write for the owner, no access for others.
 const OWNER_ONLY: u32 = 0o600;
@@ -53,7 +52,11 @@ pub(crate) fn close(path: &Path) -> String {
 
 /// What to do about a secret file that other users can read.
 pub(crate) fn exposed(path: &Path) -> String {
-    format!("other users of this machine can read or write {}; run: chmod 600 {}", path.display(), shell_word(path))
+    format!(
+        "other users of this machine can read or write {}; run: chmod 600 {}",
+        path.display(),
+        shell_word(path.display())
+    )
 }
 
 /// Reads a secret file of a data directory. It must belong to this user or to root: another one who planted it would know the
@@ -65,7 +68,7 @@ pub(crate) fn read_own(path: &Path) -> io::Result<Option<PrivateFile>> {
         return Err(io::Error::other(format!(
             "it belongs to another user, with the id {owner}, who may know the secret; remove it, or run: chown {} {}",
             geteuid().as_raw(),
-            shell_word(path)
+            shell_word(path.display())
         )));
     }
     Ok(Some(file))

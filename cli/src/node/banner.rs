@@ -4,6 +4,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use roadstead_proto::domain::text::shell_word;
+
 use crate::startup::banner::reachable;
 use crate::written::HostPort;
 
@@ -34,6 +36,7 @@ impl fmt::Display for Banner {
         writeln!(f, "  Metrics  {scheme}://{}/metrics", reachable(*admin))?;
         writeln!(f, "  Data     {}", data_dir.display())?;
         if cluster.is_none() {
+            let address = shell_word(address);
             writeln!(f, "\nIt waits to be a member. Found a cluster with it:\n")?;
             writeln!(f, "  roadstead cluster init --node {address}")?;
             writeln!(f, "\nor add it to one, by any of its nodes:\n")?;

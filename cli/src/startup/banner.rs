@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use roadstead_proto::domain::identity::WebUrl;
 use roadstead_proto::domain::registry::{Registry, RegistryId};
 use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::domain::upstream::Upstream;
 use roadstead_ui::SignInLink;
 
 use crate::directory::AdminTokenSource;
 use crate::settings::ADMIN_TOKEN_VARIABLE;
-use crate::written::shell_word;
 
 #[derive(Debug)]
 pub(crate) struct Banner {
@@ -134,11 +134,11 @@ impl fmt::Display for Banner {
             writeln!(f, "  {}{}", self.url(), link.expose())?;
         }
         if !self.anonymous_pull {
-            let host = self.host();
+            let host = shell_word(self.host());
             writeln!(f, "\nPulls need a token. Sign in first:\n")?;
             match self.token.as_ref().map(|(_, origin)| origin) {
                 Some(AdminTokenSource::Made(path) | AdminTokenSource::File(path)) => {
-                    let file = shell_word(path);
+                    let file = shell_word(path.display());
                     writeln!(f, "  docker login --username admin --password-stdin {host} < {file}")?;
                 }
                 Some(AdminTokenSource::Environment { .. }) => {
@@ -151,11 +151,11 @@ impl fmt::Display for Banner {
         writeln!(f, "\nThe first command to try:\n")?;
         let Some(prefix) = self.prefix() else {
             // The last registry was deleted. The next one is created like any other.
-            return writeln!(f, "  roadstead registry create NAME --url {}\n", self.url());
+            return writeln!(f, "  roadstead registry create NAME --url {}\n", shell_word(self.url()));
         };
         // For other upstreams, no image is known to exist.
         let image = if self.has_docker_hub { "library/alpine:3.20" } else { "REPOSITORY:TAG" };
-        writeln!(f, "  docker pull {prefix}{image}\n")
+        writeln!(f, "  docker pull {}\n", shell_word(prefix + image))
     }
 }
 

@@ -15,10 +15,11 @@ mod flags;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::rpc::ProcessRole;
 
 use crate::settings::tls::verify;
-use crate::written::{DurationText, shell_word};
+use crate::written::DurationText;
 use authority::{Authority, AuthorityError, Subject, Validity};
 use files::{Files, FilesError};
 use flags::{Command, Init, Issue};
@@ -152,7 +153,7 @@ impl fmt::Display for TlsOutput {
                     writeln!(
                         f,
                         "  roadstead tls issue --dir {} --role {role} --name {name}",
-                        shell_word(files.path())
+                        shell_word(files.path().display())
                     )?;
                 }
                 Ok(())
@@ -167,9 +168,9 @@ impl fmt::Display for TlsOutput {
                     f,
                     "\nNext, use both files with the certificate of the authority. Do not copy the key of the authority:\n"
                 )?;
-                let ca = shell_word(&files.authority());
-                let certificate = shell_word(&certificate);
-                let key = shell_word(&key);
+                let ca = shell_word(files.authority().display());
+                let certificate = shell_word(certificate.display());
+                let key = shell_word(key.display());
                 match role {
                     ProcessRole::Admin => {
                         writeln!(

@@ -8,7 +8,6 @@
 //! | `host_port.rs` | `HOST:PORT`: which names and addresses are valid, and which are loopback |
 //! | `network.rs` | networks: `10.0.0.0/8`, or a single address |
 //! | `protected_images.rs` | patterns of images that are not deleted to make room: `group platform/ci base/**` |
-//! | `shell.rs` | quotes a path in a printed command |
 //! | `table.rs` | aligns columns, and removes control characters from foreign text |
 
 /// Reads and writes a type in TOML by its text form.
@@ -32,7 +31,6 @@ mod host_port;
 mod log_format;
 mod network;
 mod protected_images;
-mod shell;
 mod size;
 mod span;
 mod table;
@@ -41,7 +39,6 @@ pub(crate) use host_port::{HostPort, listen_address};
 pub(crate) use log_format::LogFormat;
 pub(crate) use network::Network;
 pub(crate) use protected_images::ProtectedImages;
-pub(crate) use shell::shell_word;
 pub(crate) use size::{STORE_SIZE_MIN, SizeText};
 pub(crate) use span::DurationText;
 pub(crate) use table::{UNKNOWN, aligned, shown};

@@ -65,6 +65,7 @@ async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() 
     for name in names {
         roadstead.logged(&format!("certificate=\"{name}\""));
     }
+    roadstead.logged("`roadstead upstream update 1 --upstream-ca FILE`");
     assert_eq!(expiring_in(&world.metrics(&roadstead).await), names);
 
     let args = ["doctor", "--url", &roadstead.url, "--ca", "ca.pem", "--token-file", "data/admin-token"];

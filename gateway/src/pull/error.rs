@@ -16,6 +16,7 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::registry::RegistryId;
 use roadstead_proto::domain::story::{Cause, Step};
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::error::ErrorCode;
 use serde::Serialize;
 
@@ -248,7 +249,8 @@ fn describe(error: &PullError) -> ErrorResponse {
         ),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
             "{UNKNOWN_NAMESPACE}{namespace} (parameter ns): add an upstream with its address, or mark a mirror of it \
-             with `roadstead upstream update NAME --stands-for {namespace}`"
+             with `roadstead upstream update NAME --stands-for {}`",
+            shell_word(namespace)
         )),
         PullError::Range { size } => ErrorResponse::plain(
             StatusCode::RANGE_NOT_SATISFIABLE,

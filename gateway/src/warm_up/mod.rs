@@ -23,6 +23,7 @@ use roadstead_proto::domain::image_reference::{ImageReference, ImageReferenceErr
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::object::ReferencedObject;
 use roadstead_proto::domain::registry::{RegistryId, UpstreamId};
+use roadstead_proto::domain::text::shell_word;
 
 pub use self::platform::Platform;
 use crate::auth::Principal;
@@ -80,7 +81,7 @@ pub enum WarmUpError {
     NoReference(#[from] ImageReferenceError),
     #[error("its name has the prefix of another registry, virtual_registries/container/{0}")]
     OtherRegistry(RegistryId),
-    #[error("no upstream of the registry serves {0}: add one, or mark a mirror of it with `--stands-for {0}`")]
+    #[error("no upstream of the registry serves {0}: add one, or mark a mirror of it with `--stands-for {word}`", word = shell_word(.0))]
     NoUpstream(Namespace),
     #[error("the registry does not exist, or may not be used")]
     NoRegistry,

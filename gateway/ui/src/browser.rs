@@ -7,6 +7,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Uri};
 use percent_encoding::percent_decode_str;
 use roadstead_gateway::Backend;
+use roadstead_proto::domain::text::shell_word;
 
 use crate::fields::{Fields, escape};
 use crate::format::LocalClock;
@@ -45,6 +46,11 @@ impl Browser {
     /// The host and port that clients pull from.
     pub fn host(&self) -> &str {
         self.base_url.split('/').nth(2).unwrap_or_default()
+    }
+
+    /// The same, quoted for a command.
+    pub fn quoted_host(&self) -> String {
+        shell_word(self.host())
     }
 
     /// The path and query of the request.

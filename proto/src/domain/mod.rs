@@ -35,7 +35,7 @@
 //! | `rule` | allow and deny rules of an upstream: which one wins, and what applies if none matches; owned images |
 //! | `secret` | secrets that are never printed, and the encrypted form that is stored |
 //! | `story` | what happened to a failed or slow request: steps, causes, how long it is kept, searches |
-//! | `text` | display names and descriptions: length, blank names, characters that disguise text |
+//! | `text` | display names and descriptions: length, blank names, characters that disguise text; quoting for printed commands |
 //! | `time` | timestamps and their arithmetic |
 //! | `upstream` | upstream URLs, credentials and all settings with their defaults, such as the behaviour on 404 or a fault |
 //!

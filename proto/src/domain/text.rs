@@ -1,5 +1,6 @@
-//! Display names and descriptions of the management contract.
+//! Display names and descriptions of the management contract, and how foreign text is printed.
 
+use std::fmt::Display;
 use std::str::FromStr;
 
 use super::limits;
@@ -28,6 +29,24 @@ pub enum TextError {
 pub fn is_deceptive(char: char) -> bool {
     char.is_control()
         || matches!(char, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Quotes a value as one word of a printed command, so that the command can be pasted into a shell.
+///
+/// Quotes and backticks in the value are written as numbers: a JSON log would change their escapes, and messages enclose commands in
+/// backticks. A leading `-` gets `./`, so that it is no option.
+pub fn shell_word(value: impl Display) -> String {
+    let text = value.to_string();
+    let text = if text.starts_with('-') { format!("./{text}") } else { text };
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:@".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        return text;
+    }
+    if !text.contains(|char| matches!(char, '\'' | '`' | '\\') || is_deceptive(char)) {
+        return format!("'{text}'");
+    }
+    let escaped = |byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("\\{byte:03o}") };
+    format!("\"$(printf '{}')\"", text.bytes().map(escaped).collect::<String>())
 }
 
 /// The contract counts characters, as a database does, not bytes.
@@ -87,6 +106,22 @@ mod tests {
         assert!("".parse::<Description>().is_ok());
         assert!("x".repeat(1024).parse::<Description>().is_ok());
         assert_eq!("x".repeat(1025).parse::<Description>(), Err(TextError::Long(1024)));
+    }
+
+    #[test]
+    fn a_shell_reads_a_quoted_value_as_one_word() {
+        let read = |word: &str| {
+            let shell = std::process::Command::new("sh").args(["-c", &format!("printf '<%s>' {word}")]).output();
+            String::from_utf8(shell.unwrap().stdout).unwrap()
+        };
+        for text in
+            ["", "a b", "$(echo a)", "a'$(echo b)'", "a`echo b`", "a\nb\u{1b}[2K", "a\\", "%s'ä", "~", "[::1]:1"]
+        {
+            let word = shell_word(text);
+            assert_eq!(read(&word), format!("<{text}>"));
+            assert!(!word.contains(|char| char == '`' || is_deceptive(char)), "{word}");
+        }
+        assert_eq!([shell_word("/srv/roadstead-data"), shell_word("--force")], ["/srv/roadstead-data", "./--force"]);
     }
 
     #[test]

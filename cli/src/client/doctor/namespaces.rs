@@ -5,6 +5,7 @@ use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::domain::image_reference::{ImageReference, without_registry};
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::rule::ImagePattern;
+use roadstead_proto::domain::text::shell_word;
 use roadstead_proto::domain::upstream::UpstreamSettings;
 
 use super::super::ClientError;
@@ -50,20 +51,21 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, 
     for record in &records {
         let RecordBody::Pull(pull) = &record.body else { continue };
         let Some(cause) = pull.error.as_ref().and_then(|error| error.strip_prefix(UNKNOWN_NAMESPACE)) else { continue };
-        let name = cause.trim_end_matches(WITHOUT_PATH);
-        if known.iter().any(|known| known == name) || implies_hub && cause == HUB {
+        // Other errors begin with the name of an upstream, which may imitate this one.
+        let Ok(name) = cause.trim_end_matches(WITHOUT_PATH).parse::<Namespace>() else { continue };
+        if known.iter().any(|known| known == name.as_str()) || implies_hub && cause == HUB {
             continue;
         }
-        known.push(name.to_owned());
+        known.push(name.to_string());
         let says = format!(
             "clients pull images of {name} past the cache, last {} at {}: no upstream stands for it; add one, or mark a mirror \
-             with `roadstead upstream update NAME --stands-for {name}`",
+             with `roadstead upstream update NAME --stands-for {}`",
             cell(&pull.image),
             seconds(&record.at),
+            shell_word(&name),
         );
         // containerd can be configured to try the mirror for every registry.
-        let is_hub = name.parse::<Namespace>().is_ok_and(|name| name.is_docker_hub());
-        checks.push(Check::new("mirror", is_hub.then_some(false), says));
+        checks.push(Check::new("mirror", name.is_docker_hub().then_some(false), says));
     }
     checks
 }

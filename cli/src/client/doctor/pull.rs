@@ -5,11 +5,12 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use roadstead_gateway::api::Pulled;
+use roadstead_proto::domain::text::shell_word;
 
 use super::super::api::{Api, ApiError};
 use super::super::progress;
 use super::Check;
-use crate::written::{shell_word, shown};
+use crate::written::shown;
 
 /// Time limit for a pull to appear in the audit log of the gateway that served it. Its record is written as soon as it ends.
 const AUDITED_WITHIN: Duration = Duration::from_secs(10);
@@ -26,7 +27,8 @@ pub(super) struct PullingClient<'a> {
 /// Pulls the image and checks whether this server has served it.
 pub(super) async fn pull(api: &Api, registry: u64, image: &str, client: &PullingClient<'_>) -> Check {
     let PullingClient { program, words } = client;
-    let command = format!("{} {}", shell_word(program), words.join(" "));
+    let command =
+        format!("{} {}", shell_word(program.display()), words.iter().map(shell_word).collect::<Vec<_>>().join(" "));
     let before = match pulled(api, registry, image, None).await {
         Ok(before) => Some(before),
         // The server has the previous version, or the registry does not exist. Another check reports that.

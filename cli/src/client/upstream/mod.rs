@@ -18,13 +18,14 @@ use reqwest::Method;
 use roadstead_gateway::api::{
     ConnectionFields, ConnectionTest, FullRegistry, FullUpstream, FullUpstreamFields, Rule, RuleList,
 };
+use roadstead_proto::domain::text::shell_word;
 use serde_json::json;
 
 pub(super) use self::lookup_order::{LINKS_ACROSS_GROUPS, in_lookup_order};
 use self::settings::{PasswordArguments, Settings, connection};
 use super::api::{Api, Received};
 use super::find::{Named as _, find, identify, number};
-use super::names::{NamedColumn, Names, argument};
+use super::names::{NamedColumn, Names};
 use super::output::{CommandOutput, cell, optional, yes_or_no};
 use super::sharing::own_upstream;
 use super::{ClientError, PlanError, failure, rules};
@@ -210,7 +211,7 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
             let created: Received<FullUpstream> =
                 api.change("create the upstream", Method::POST, &path, &fields).await?;
             let name = identify::<FullUpstream>(api, &created.id().to_string()).await?.name;
-            shown(api, created).await?.and(&format!("\nNext: roadstead upstream test {}\n", argument(&name)))
+            shown(api, created).await?.and(&format!("\nNext: roadstead upstream test {}\n", shell_word(&name)))
         }
         Task::Update { upstream, mut fields } => {
             let upstream = own_upstream(api, &upstream).await?;
@@ -225,7 +226,7 @@ pub(super) async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> R
                 api.change(format!("change upstream {upstream}"), Method::PATCH, &path, &fields).await?;
             let next = format!(
                 "The failure is from before this change. Next: roadstead upstream test {}\n",
-                argument(&upstream.name)
+                shell_word(&upstream.name)
             );
             let next = if changed.failure.is_some() { next.as_str() } else { "" };
             shown(api, changed).await?.and(next)

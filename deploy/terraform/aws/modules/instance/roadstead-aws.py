@@ -63,6 +63,12 @@ def read_secret(name):
     return aws("secretsmanager").get_secret_value(SecretId=SETTINGS["secrets"][name])["SecretString"]
 
 
+def read_secret_files(secret, *names):
+    """Takes no file name from the secret: an instance that may write it could replace any file of the instances that read it."""
+    files = json.loads(read_secret(secret))
+    return {name: files[name] for name in names}
+
+
 def write_secret(name, value):
     aws("secretsmanager").put_secret_value(SecretId=SETTINGS["secrets"][name], SecretString=value)
 
@@ -170,7 +176,7 @@ def create_authority():
 def issue_certificates():
     """Voters also issue the certificate of the gateways, which must not have the key of the authority."""
     with tempfile.TemporaryDirectory(dir=RUN) as directory:
-        for name, content in json.loads(read_secret("authority")).items():
+        for name, content in read_secret_files("authority", "ca.pem", "ca.key").items():
             Path(directory, name).write_text(content)
         for role in ("node", "admin", "gateway"):
             run("roadstead", "tls", "issue", "--dir", directory, "--role", role, "--valid", VALIDITY)
@@ -220,7 +226,7 @@ def join_cluster():
 
 
 def fetch_certificate():
-    write_files(json.loads(read_secret("gateway-certificate")))
+    write_files(read_secret_files("gateway-certificate", "ca.pem", "gateway.pem", "gateway.key"))
 
 
 def fetch_secrets():

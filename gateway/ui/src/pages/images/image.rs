@@ -110,7 +110,7 @@ impl ImagePage<'_> {
     }
 
     fn command(&self, start: &str) -> Command {
-        Command::new(format!("{start} {}/{}/{}", self.visit.host(), self.registry.pull_prefix, self.name))
+        Command::new(format!("{start} {}/{}/{}", self.visit.quoted_host(), self.registry.pull_prefix, self.name))
     }
 
     fn may_change(&self) -> bool {

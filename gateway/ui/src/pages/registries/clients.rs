@@ -24,10 +24,11 @@ struct Tab {
 impl Clients {
     pub fn of(visit: &Visit, registry: &FullRegistry) -> Self {
         let host = visit.host();
+        let word = visit.quoted_host();
         let base_url = &visit.base_url;
         let path = registry.pull_prefix.trim_matches('/');
-        let pull = format!("docker pull {host}/{path}/library/alpine:3.20");
-        let login = |client| registry.needs_token.then(|| format!("{client} login {host} --username ci"));
+        let pull = format!("docker pull {word}/{path}/library/alpine:3.20");
+        let login = |client| registry.needs_token.then(|| format!("{client} login {word} --username ci"));
         let insecure = if base_url.starts_with("http:") { "\ninsecure = true" } else { "" };
 
         let mirror = format!("host.\"{base_url}/{path}\"");
@@ -49,16 +50,16 @@ impl Clients {
         );
         let gitlab = format!(
             "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \
-             - echo \"$CI_JOB_TOKEN\" | docker login -u gitlab-ci-token --password-stdin {host}\n    - {pull}"
+             - echo \"$CI_JOB_TOKEN\" | docker login -u gitlab-ci-token --password-stdin {word}\n    - {pull}"
         );
         let github = format!(
             "permissions:\n  id-token: write\nsteps:\n  - run: |\n      \
              token=$(curl -sSf -H \"Authorization: Bearer $ACTIONS_ID_TOKEN_REQUEST_TOKEN\" \\\n        \
              \"$ACTIONS_ID_TOKEN_REQUEST_URL&audience={base_url}\" | jq -r .value)\n      \
-             echo \"::add-mask::$token\"\n      echo \"$token\" | docker login -u github --password-stdin {host}\n      {pull}"
+             echo \"::add-mask::$token\"\n      echo \"$token\" | docker login -u github --password-stdin {word}\n      {pull}"
         );
         let secret = format!(
-            "kubectl create secret docker-registry roadstead --docker-server={host} --docker-username=ci --docker-password=\"$(cat token)\""
+            "kubectl create secret docker-registry roadstead --docker-server={word} --docker-username=ci --docker-password=\"$(cat token)\""
         );
 
         let tab = |key, label, text: &str, commands: [Option<String>; 2]| Tab {

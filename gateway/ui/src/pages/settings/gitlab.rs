@@ -63,8 +63,10 @@ async fn page(visit: &Visit, mut form: Form) -> Result {
     }
     let groups = Groups::read(visit).await?;
     let rules = instance.as_ref().map_or(0, |instance| instance.rules.len());
-    let login =
-        format!("echo \"$CI_JOB_TOKEN\" | docker login {} --username gitlab-ci-token --password-stdin", visit.host());
+    let login = format!(
+        "echo \"$CI_JOB_TOKEN\" | docker login {} --username gitlab-ci-token --password-stdin",
+        visit.quoted_host()
+    );
     let page = GitLabPage {
         headline: headline(instance.as_ref().map(|instance| instance.url.as_str()), rules as u64),
         instance,

@@ -123,11 +123,12 @@ fn headline(tokens: &[Token], now: Timestamp) -> Headline {
 }
 
 fn value_page(visit: &Visit, headline: Headline, value: &str) -> Result {
-    let login = Command::new(format!("echo {value} | docker login {} --username ci --password-stdin", visit.host()));
+    let login =
+        Command::new(format!("echo {value} | docker login {} --username ci --password-stdin", visit.quoted_host()));
     let pull = visit.form.parsed::<u64>("first_pull_from").map(|registry| {
         Command::new(format!(
             "docker pull {}/virtual_registries/container/{registry}/library/alpine:3.20",
-            visit.host()
+            visit.quoted_host()
         ))
     });
     TOKENS.page(visit, &TokenValuePage { headline, value: Command::new(value), login, pull })
