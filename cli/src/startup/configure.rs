@@ -4,7 +4,7 @@ use roadstead_gateway::seal::{Keyring, SealError};
 use roadstead_gateway::secret_parts::any_part;
 use roadstead_proto::domain::command::Command;
 use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::object::{DEFAULT_GROUP, ImageOwner};
+use roadstead_proto::domain::object::DEFAULT_GROUP;
 use roadstead_proto::domain::principal::TokenHash;
 use roadstead_proto::domain::query::Consistency;
 use roadstead_proto::domain::refusal::Refusal;
@@ -77,9 +77,7 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
         .map(|id| format!("mirror_registry is {id}, which does not exist: image names without a prefix are not found"));
     let has_owner = |ProtectedImages(images): &&ProtectedImages| {
         let group_of = |upstream: &Upstream| groups.iter().find(|group| group.id == upstream.group);
-        let is_owner =
-            |owner: &ImageOwner, upstream| group_of(upstream).is_some_and(|group| owner.has(group, upstream));
-        images.owner.as_ref().is_some_and(|owner| upstreams.iter().any(|upstream| is_owner(owner, upstream)))
+        upstreams.iter().any(|upstream| group_of(upstream).is_some_and(|group| images.owner.has(group, upstream)))
     };
     let unowned = settings.options.protected_images.iter().filter(|images| !has_owner(images));
     let unowned = unowned.map(|images| {

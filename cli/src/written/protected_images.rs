@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use roadstead_proto::domain::object::{self, DEFAULT_GROUP, ImageOwner};
+use roadstead_proto::domain::object;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ProtectedImages(pub(crate) object::ProtectedImages);
@@ -12,14 +12,10 @@ serde_as_text!(ProtectedImages);
 impl std::str::FromStr for ProtectedImages {
     type Err = String;
 
-    /// Without an owner, a pattern means the group of the upstreams that the configuration file describes: every other group can have
-    /// repositories with the same names.
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut images: object::ProtectedImages = text.parse().map_err(|error| {
+        text.parse().map(Self).map_err(|error| {
             format!("`{text}` is not a pattern of images ({error}); write it as `group platform/ci base/**` or `upstream docker-hub library/python:3.*`")
-        })?;
-        images.owner.get_or_insert_with(|| ImageOwner::Group(DEFAULT_GROUP.parse().expect("it is a path")));
-        Ok(Self(images))
+        })
     }
 }
 

@@ -196,8 +196,8 @@ pub struct Evicted {
 /// `group <path>` or `upstream <name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ProtectedImages {
-    /// `None` only in commands of the previous version: images of this name at any upstream.
-    pub owner: Option<ImageOwner>,
+    /// [`DEFAULT_GROUP`] if the text names none.
+    pub owner: ImageOwner,
     image: ImagePattern,
     /// `None` protects the whole repository.
     tag: Option<TagPattern>,
@@ -256,11 +256,12 @@ impl ProtectedImages {
         self.image.matches(repository)
     }
 
-    /// What the pattern means at an upstream of its owner, if that is not what it says. See [`ImagePattern::at`].
+    /// The pattern with what it means at an upstream: `nginx` also protects `library/nginx` at Docker Hub. `None` if the upstream
+    /// has another owner.
     pub fn at(&self, group: &Group, upstream: &Upstream) -> Option<Self> {
-        self.owner.as_ref().filter(|owner| owner.has(group, upstream))?;
-        let image = self.image.at(&upstream.settings.namespaces().collect::<Vec<_>>())?;
-        Some(Self { owner: Some(ImageOwner::Upstream(upstream.id.to_string())), image, tag: self.tag.clone() })
+        let mut qualified = self.owner.has(group, upstream).then(|| self.clone())?;
+        qualified.image.qualify(&upstream.settings.namespaces().collect::<Vec<_>>());
+        Some(qualified)
     }
 
     /// Whether it protects all content of the repositories that it applies to.
@@ -278,15 +279,12 @@ impl FromStr for ProtectedImages {
     type Err = ProtectedImagesError;
 
     fn from_str(text: &str) -> Result<Self, ProtectedImagesError> {
-        let (owner, pattern) = match text.rsplit_once(' ') {
-            Some((owner, pattern)) => (Some(owner.trim()), pattern),
-            None => (None, text),
-        };
-        let owner = match owner.map(|owner| owner.split_once(' ')) {
-            None => None,
-            Some(Some(("group", group))) => Some(ImageOwner::Group(group.trim().parse()?)),
-            Some(Some(("upstream", name))) => Some(ImageOwner::Upstream(name.trim().to_owned())),
-            Some(_) => return Err(ProtectedImagesError::Owner),
+        let (owner, pattern) = text.rsplit_once(' ').unzip();
+        let pattern = pattern.unwrap_or(text);
+        let owner = match owner.map_or(Some(("group", DEFAULT_GROUP)), |owner| owner.trim().split_once(' ')) {
+            Some(("group", group)) => ImageOwner::Group(group.trim().parse()?),
+            Some(("upstream", name)) => ImageOwner::Upstream(name.trim().to_owned()),
+            _ => return Err(ProtectedImagesError::Owner),
         };
         let (image, tag) = match pattern.split_once(':') {
             Some((image, tag)) => (image, Some(tag.parse()?)),
@@ -298,8 +296,7 @@ impl FromStr for ProtectedImages {
 
 impl fmt::Display for ProtectedImages {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.owner.iter().try_for_each(|owner| write!(f, "{owner} "))?;
-        f.write_str(self.image.as_str())?;
+        write!(f, "{} {}", self.owner, self.image.as_str())?;
         self.tag.iter().try_for_each(|tag| write!(f, ":{}", tag.as_str()))
     }
 }

@@ -1,17 +1,16 @@
 //! Eviction: which images are deleted when the store of a region is too full, and which are protected.
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::eviction_order::EvictionOrder;
 use super::images::{self, RepositoryImages};
-use super::rows::{load, load_all};
-use super::table::{Table, id_key};
+use super::rows::load_all;
+use super::table::Table;
 use super::{ApplyError, Context, entries, last_used, links, objects, read, references};
 use crate::domain::digest::Digest;
 use crate::domain::entry::EntryRef;
 use crate::domain::image::{Reference, RepositoryName, Tag};
-use crate::domain::object::{EvictObjects, Evicted, EvictionPosition, ImageOwner, ProtectedImages, StoredObject};
+use crate::domain::object::{EvictObjects, Evicted, EvictionPosition, ProtectedImages, StoredObject};
 use crate::domain::outcome::{Changed, Outcome};
 use crate::domain::registry::{Group, GroupId, Link, UpstreamId};
 use crate::domain::time::Timestamp;
@@ -36,10 +35,17 @@ pub(super) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
     }
     let links = links::all(context)?;
     let before = objects::usage(context, region)?;
+    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+    let upstreams: Vec<Upstream> = load_all(context.rows, Table::Upstreams, &[])?;
+    let patterns_at = |upstream: &Upstream| {
+        let group = groups.iter().find(|group| group.id == upstream.group);
+        protected.iter().filter_map(|pattern| Some((upstream.id, pattern.at(group?, upstream)?))).collect::<Vec<_>>()
+    };
+    let protected: Vec<_> = upstreams.iter().flat_map(patterns_at).collect();
     let mut step = Step {
-        protected: &qualified(context, protected)?,
+        protected: &protected,
+        owners: upstreams.iter().map(|upstream| (upstream.id, upstream.group)).collect(),
         links: &links,
-        upstreams: HashMap::new(),
         repositories: HashMap::new(),
         read: 0,
         work: 0,
@@ -63,18 +69,6 @@ pub(super) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
     }))
 }
 
-/// The patterns, and what they mean at single upstreams: `nginx` also protects `library/nginx` at Docker Hub.
-fn qualified(context: &Context<'_>, patterns: &[ProtectedImages]) -> Result<Vec<ProtectedImages>, ApplyError> {
-    let mut all = patterns.to_vec();
-    if !patterns.is_empty() {
-        for upstream in load_all::<Upstream>(context.rows, Table::Upstreams, &[])? {
-            let group: Option<Group> = load(context.rows, Table::Groups, &id_key(upstream.group.0))?;
-            all.extend(patterns.iter().filter_map(|pattern| pattern.at(group.as_ref()?, &upstream)));
-        }
-    }
-    Ok(all)
-}
-
 /// The selected objects that are not protected, with their positions.
 fn selected_objects(
     context: &Context<'_>,
@@ -91,11 +85,10 @@ fn selected_objects(
 
 /// One step of an eviction.
 struct Step<'a> {
-    /// The images that are never evicted.
-    protected: &'a [ProtectedImages],
+    /// The images that are never evicted, with what each pattern means at each upstream of its owner.
+    protected: &'a [(UpstreamId, ProtectedImages)],
+    owners: HashMap<UpstreamId, GroupId>,
     links: &'a [Link],
-    /// The upstreams that were examined, with their groups.
-    upstreams: HashMap<UpstreamId, Option<(Group, Upstream)>>,
     /// Those that were examined.
     repositories: HashMap<(UpstreamId, RepositoryName), Repository>,
     /// The number of tags and digests in these repositories.
@@ -180,32 +173,10 @@ impl<'a> Step<'a> {
         Ok(true)
     }
 
-    fn upstream(&mut self, context: &Context<'_>, id: UpstreamId) -> Result<Option<&(Group, Upstream)>, ApplyError> {
-        let loaded = match self.upstreams.entry(id) {
-            Entry::Occupied(loaded) => loaded.into_mut(),
-            Entry::Vacant(missing) => {
-                let upstream: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(id.0))?;
-                let group = upstream.as_ref().map(|one| load(context.rows, Table::Groups, &id_key(one.group.0)));
-                missing.insert(group.transpose()?.flatten().zip(upstream))
-            }
-        };
-        Ok(loaded.as_ref())
-    }
-
     /// The patterns that protect images of a repository.
-    fn patterns(
-        &mut self,
-        context: &Context<'_>,
-        upstream: UpstreamId,
-        repository: &RepositoryName,
-    ) -> Result<Vec<&'a ProtectedImages>, ApplyError> {
-        let mut patterns: Vec<_> = self.protected.iter().filter(|pattern| pattern.includes(repository)).collect();
-        if patterns.iter().any(|pattern| pattern.owner.is_some()) {
-            let upstream = self.upstream(context, upstream)?;
-            let is_of = |owner: &ImageOwner| upstream.is_some_and(|(group, upstream)| owner.has(group, upstream));
-            patterns.retain(|pattern| pattern.owner.as_ref().is_none_or(is_of));
-        }
-        Ok(patterns)
+    fn patterns(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<&'a ProtectedImages> {
+        let of_upstream = self.protected.iter().filter(|(id, _)| *id == upstream);
+        of_upstream.map(|(_, pattern)| pattern).filter(|pattern| pattern.includes(repository)).collect()
     }
 
     /// Another group that has used the object, and that has room for it in its part of the store.
@@ -231,7 +202,7 @@ impl<'a> Step<'a> {
         }
         // The previous version recorded no groups. The owner of the upstream has probably used such an entry.
         for id in upstreams {
-            let Some(group) = self.upstream(context, id)?.map(|(group, _)| group.id) else { continue };
+            let Some(&group) = self.owners.get(&id) else { continue };
             // Its own pulls may have caused the reference.
             if group != current
                 && !links::may_use(context, self.links, current, id)?
@@ -255,7 +226,7 @@ impl<'a> Step<'a> {
     ) -> Result<&mut Repository, ApplyError> {
         let key = (upstream, repository.clone());
         if !self.repositories.contains_key(&key) {
-            let has_pattern = self.protected.iter().any(|pattern| pattern.includes(repository));
+            let has_pattern = self.protected.iter().any(|(_, pattern)| pattern.includes(repository));
             let content_max = if has_pattern { images::CONTENT_MAX } else { CONTENT_MAX };
             let images = RepositoryImages::load(context, upstream, repository, content_max)?;
             self.read += images.examined;
@@ -267,9 +238,9 @@ impl<'a> Step<'a> {
                 is_protected |= images.is_cut && !patterns.is_empty();
             };
             if has_pattern {
-                protect(&images, &self.patterns(context, upstream, repository)?);
+                protect(&images, &self.patterns(upstream, repository));
                 for other in links::upstreams_beside(self.links, upstream) {
-                    let patterns = self.patterns(context, other, repository)?;
+                    let patterns = self.patterns(other, repository);
                     let images = RepositoryImages::load(context, other, repository, content_max)?;
                     protect(&images, &patterns);
                     self.read += images.examined;
@@ -289,10 +260,10 @@ impl<'a> Step<'a> {
         references: &[EntryRef],
     ) -> Result<bool, ApplyError> {
         for EntryRef { upstream, repository, .. } in references {
-            if !self.protected.iter().any(|pattern| pattern.includes(repository)) {
+            if !self.protected.iter().any(|(_, pattern)| pattern.includes(repository)) {
                 continue;
             }
-            if self.patterns(context, *upstream, repository)?.into_iter().any(ProtectedImages::is_whole_repository) {
+            if self.patterns(*upstream, repository).into_iter().any(ProtectedImages::is_whole_repository) {
                 return Ok(true);
             }
             let Repository { protected, is_protected, .. } = self.load(context, *upstream, repository)?;

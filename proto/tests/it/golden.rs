@@ -583,12 +583,12 @@ fn commands_of_the_management_api() {
             Command::EvictObjects(EvictObjects {
                 region: RegionId::default_region(),
                 live_bytes: 1,
-                protected: vec!["a/*:1".parse().unwrap()],
+                protected: vec!["group default a/*:1".parse().unwrap()],
                 selected: Vec::new(),
                 forget_protected: false,
                 divided_bytes: None,
             }),
-            "f202120a0764656661756c7410011a05612f2a3a31",
+            "f202200a0764656661756c7410011a1367726f75702064656661756c7420612f2a3a31",
         ),
         (
             Command::RetireObjects {

@@ -29,7 +29,7 @@ pub(crate) const HOUR: u64 = 3_600_000;
 /// A world with one upstream, whose objects are indexed from the start.
 fn indexed() -> (World, UpstreamId) {
     let mut world = World::new();
-    let registry = world.registry("group", "registry");
+    let registry = world.registry("default", "registry");
     let upstream = world.upstream(registry, "a");
     world.index();
     (world, upstream)
@@ -411,7 +411,7 @@ fn protected_images_are_never_evicted() {
 #[test]
 fn a_protected_image_keeps_a_layer_that_another_upstream_of_its_registry_delivered() {
     let mut world = World::new();
-    let registry = world.registry("group", "registry");
+    let registry = world.registry("default", "registry");
     let [first, second] = ["a", "b"].map(|host| world.upstream(registry, host));
     world.index();
     world.pull(&by_digest(second, "app", b"layer"), b"layer", ContentKind::Blob);

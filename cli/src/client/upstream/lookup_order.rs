@@ -34,23 +34,17 @@ pub(super) async fn add(
         positioned(&upstream, &registry, api.change(action, Method::POST, LINKS_ACROSS_GROUPS, &fields).await?);
     let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
     let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
-    if registry.group() == upstream.group() {
-        return Ok(output);
+    let mut notes = String::new();
+    if let Some(name) = upstream.stands_for.as_ref().map(shell_word) {
+        let command = format!("roadstead upstream update {} --stands-for {name}", upstream.id());
+        notes =
+            format!("It stands for {name}. In other groups, that applies only if an admin has set it: `{command}`.\n");
     }
-    let output = match &upstream.stands_for {
-        Some(name) => output.and(&format!(
-            "It stands for {}, in this registry only if an admin has set that: `roadstead upstream update {} --stands-for {}`.\n",
-            cell(name),
-            upstream.id(),
-            shell_word(name)
-        )),
-        None => output,
-    };
     // Also if the gateway's own setting opens all registries.
-    if registry.needs_token {
-        return Ok(output);
+    if !registry.needs_token {
+        notes += "Clients without a token can now pull its images through this registry, with the stored password.\n";
     }
-    Ok(output.and("Clients without a token can now pull its images through this registry, with the stored password.\n"))
+    Ok(if registry.group() == upstream.group() { output } else { output.and(&notes) })
 }
 
 /// Removes an upstream from a registry.

@@ -47,11 +47,6 @@ pub fn routes() -> Router {
         .merge(warm_up::routes())
 }
 
-/// What clients put in front of the name of an image.
-pub fn prefix(visit: &Visit, registry: &FullRegistry) -> String {
-    format!("{}/{}/", visit.host(), registry.pull_prefix.trim_matches('/'))
-}
-
 fn address(id: u64) -> String {
     format!("/ui/registries/{id}")
 }
