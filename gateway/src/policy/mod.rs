@@ -162,8 +162,6 @@ pub fn decide(
     anonymous_pull: bool,
 ) -> Result<Permit, PermitError> {
     let PullTarget { registry, namespace, repository, tag } = target;
-    // Rules apply to signatures as to the digest of their image.
-    let tag = tag.filter(|tag| tag.subject().is_none());
     let view = visible(snapshot, principal, registry, anonymous_pull)?;
     let registry = match namespace {
         None => view,

@@ -101,7 +101,7 @@ impl TagRequest<'_> {
         }
         // Registries count GETs of manifests. A HEAD shows whether a GET is needed. It is worthwhile if there is a
         // copy, or if the repository has other cached manifests, one of which the tag may name.
-        let may_be_cached = metadata.has_manifests(view, permit.repository()) && !state.tag.is_referrers();
+        let may_be_cached = metadata.has_manifests(view, permit.repository()) && state.tag.subject().is_none();
         let answer = if state.copy.is_some() || may_be_cached {
             self.head_or_get(&mut request).await
         } else {

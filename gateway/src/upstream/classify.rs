@@ -38,8 +38,6 @@ pub(super) struct StatusResponse {
     pub(super) challenge: Option<Challenge>,
     retry_after: Option<Duration>,
     has_api_version: bool,
-    /// Whether its type is JSON. A response to HEAD has no body to show that it is no web page.
-    pub(super) is_json: bool,
     body: ErrorBody,
 }
 
@@ -67,10 +65,9 @@ impl StatusResponse {
         if has_secret(&body.message) {
             body.message.clear();
         }
-        let is_json = content_type.contains("json");
         let challenge = challenge::choose(&headers);
         let retry_after = retry_after(&headers, now);
-        Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), is_json, body }
+        Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), body }
     }
 
     /// What the response of a repository means, if [the registry sent it](Self::is_from_registry) and the password is

@@ -280,17 +280,18 @@ impl NextRequest<'_> {
             };
         }
 
-        // Repeat a HEAD as GET, if only the body shows who sent a 404.
+        // Like docker, repeat a HEAD as GET before it counts as "not here". Some proxies answer only GET for what they have not cached.
         let is_404 = response.status == StatusCode::NOT_FOUND;
-        let is_unproven_404 = is_404 && !response.is_from_registry();
-        if self.method == Method::HEAD && (is_unproven_404 || (is_404 && !response.is_json)) {
+        if self.method == Method::HEAD
+            && (is_404 || (response.status == StatusCode::UNAUTHORIZED && !self.sends_password()))
+        {
             self.method = Method::GET;
             return Ok(None);
         }
 
         // The response is final. A broken redirect does not mean that the upstream lacks the content.
         let is_broken_blob_link = !self.is_own() && self.original.is_blob() && is_broken_link(response.status);
-        if is_broken_blob_link || (self.chain.is_redirected() && is_unproven_404) {
+        if is_broken_blob_link || (self.chain.is_redirected() && is_404 && !response.is_from_registry()) {
             return Err(UpstreamFault::RedirectTarget(response.status));
         }
         match self.sign_in.check_miss(&response, sent).await {

@@ -65,6 +65,18 @@ async fn a_failed_head_of_a_layer_decides_nothing() {
 }
 
 #[tokio::test]
+async fn a_refused_head_of_a_manifest_is_repeated_as_get() {
+    for status in [400, 401, 404] {
+        let world = World::start().await;
+        world.upstream().set_faults([Fault::status(status, "MANIFEST_UNKNOWN").on(Kind::ManifestHead)]);
+        for (seed, tag) in [(20, "x"), (21, "y")] {
+            world.upstream().push("a", tag, &image(seed));
+            assert_eq!(world.get(&manifest("a", tag)).await.digest(), image(seed).digest(), "{status}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_layer_is_downloaded_again_if_no_probe_confirms_it() {
     for is_stored in [true, false] {
         let world = World::start().await;

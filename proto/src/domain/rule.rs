@@ -347,7 +347,8 @@ impl UpstreamPolicy {
     /// What the rules say about `repository`, as named by clients. No tag stands for digests and for the repository as a whole.
     pub fn decide(&self, repository: &RepositoryName, tag: Option<&Tag>) -> RuleVerdict {
         let repository = PatternInput::new(repository.as_str());
-        let tag = tag.map(|tag| PatternInput::new(tag.as_str()));
+        // Rules apply to signatures as to the digest of their image.
+        let tag = tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()));
         let matching = self.rules.iter().enumerate().filter(|(_, rule)| rule.matches(&repository, tag.as_ref()));
         // `max_by_key` returns the last of equal elements: in reverse order, that is the first rule.
         match matching.rev().max_by_key(|(_, rule)| rule.precedence()) {
