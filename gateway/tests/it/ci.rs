@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::header::LOCATION;
+use http::header::{ACCEPT, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, StatusCode, Uri};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
@@ -108,7 +108,13 @@ async fn answer(State(state): State<Arc<Mutex<CiState>>>, uri: Uri, headers: Hea
         }
         _ => return StatusCode::NOT_FOUND.into_response(),
     };
-    axum::Json(found).into_response()
+    // As the API server of Kubernetes, which has each document in one type only.
+    let media_type = if uri.path() == "/keys" { "application/jwk-set+json" } else { "application/json" };
+    let accepted = headers.get(ACCEPT).map_or("*/*", |value| value.to_str().unwrap());
+    if !accepted.contains(media_type) && !accepted.contains("*/*") {
+        return StatusCode::NOT_ACCEPTABLE.into_response();
+    }
+    ([(CONTENT_TYPE, media_type)], found.to_string()).into_response()
 }
 
 /// A signing key of a provider, on the curve P-256.

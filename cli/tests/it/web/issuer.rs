@@ -85,7 +85,11 @@ fn parameters(encoded: &str) -> Parameters {
 async fn token(State(issuer): State<Arc<Issuer>>, headers: HeaderMap, form: String) -> (StatusCode, Json<Value>) {
     let expected = format!("Basic {}", STANDARD.encode(format!("{CLIENT_ID}:{CLIENT_SECRET}")));
     assert_eq!(headers["authorization"], expected.as_str());
+    // Real providers refuse other forms, and Entra ID refuses a body without a length.
+    assert_eq!(headers["content-type"], "application/x-www-form-urlencoded");
+    assert_eq!(headers["content-length"], form.len().to_string());
     let form = parameters(&form);
+    assert!(form["grant_type"] == "authorization_code" && !form.contains_key("client_secret"));
     if form["code"] == UNANSWERED_CODE {
         issuer.unanswered.send_modify(|count| *count += 1);
         return std::future::pending().await;

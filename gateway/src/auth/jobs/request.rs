@@ -85,7 +85,7 @@ async fn send(
     form: Option<Bytes>,
 ) -> Result<ProviderResponse, ProviderError> {
     let is_post = form.is_some();
-    headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
+    headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
     let timeout = limits::IDENTITY_TIMEOUT;
     let request = HttpRequest {
         method: if is_post { Method::POST } else { Method::GET },
@@ -117,9 +117,11 @@ async fn send(
     }
 }
 
-/// Returns the body of a response with status 200.
+/// Returns a public document. Any type is accepted: Kubernetes has its keys only as `application/jwk-set+json` (RFC 7517 section 8.5),
+/// and answers 406 otherwise.
 pub(super) async fn get_ok(exchange: &dyn HttpExchange, url: &Url) -> Result<Vec<u8>, ProviderError> {
-    let ProviderResponse { status, body } = get(exchange, url, HeaderMap::new()).await?;
+    let accept = HeaderValue::from_static("application/json, application/jwk-set+json, */*;q=0.1");
+    let ProviderResponse { status, body } = get(exchange, url, HeaderMap::from_iter([(ACCEPT, accept)])).await?;
     if status == StatusCode::OK { Ok(body) } else { Err(ProviderError::new(url, ProviderErrorKind::Status(status))) }
 }
 
