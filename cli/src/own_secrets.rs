@@ -36,13 +36,16 @@ const VARIABLES: [&str; 16] = [
 const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
 
 /// Variables that name a file with a secret.
-const FILE_VARIABLES: [&str; 6] = [
+const FILE_VARIABLES: [&str; 9] = [
     "ROADSTEAD_ADMIN_TOKEN_FILE",
     "ROADSTEAD_SECRET_KEY_FILE",
     "ROADSTEAD_METRICS_TOKEN_FILE",
     "AWS_WEB_IDENTITY_TOKEN_FILE",
     "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
     "AZURE_FEDERATED_TOKEN_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_SERVICE_ACCOUNT",
 ];
 
 /// The secret files of a data directory, which the documentation uses as names elsewhere too.

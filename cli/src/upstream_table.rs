@@ -7,7 +7,9 @@ use std::str::FromStr;
 use roadstead_gateway::api::schema::without_unknown_keys;
 use roadstead_gateway::api::{OnError, OnNotFound, Rule};
 use roadstead_gateway::upstream::connection::{Certificates, PemError};
+use roadstead_proto::domain::limits;
 use roadstead_proto::domain::namespace::{Namespace, NamespaceError};
+use roadstead_proto::domain::secret::Secret;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +36,8 @@ pub(crate) struct UpstreamTable {
     pub(crate) password_file: Option<PathBuf>,
     /// Environment variable that contains the password.
     pub(crate) password_env: Option<String>,
+    /// A host on another domain that may get the credentials as its token endpoint. Empty: none.
+    pub(crate) token_host: Option<String>,
     /// Parsed only to be rejected with a better message than "unknown field".
     #[serde(default, skip_serializing)]
     pub(crate) password: Option<IgnoredAny>,
@@ -60,6 +64,21 @@ pub(crate) enum CaError {
     Read { path: String, source: std::io::Error },
     #[error(transparent)]
     Pem(#[from] PemError),
+}
+
+/// A file or variable holds no password.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} does not contain a valid password: it must be text of 1 to {max} bytes", max = limits::CREDENTIAL_MAX)]
+pub(crate) struct InvalidPassword(String);
+
+/// The password in the content of a file or variable. Editors and `echo` end a text with a line break, which is not part of it.
+pub(crate) fn parse_password(content: Vec<u8>, source: String) -> Result<Secret, InvalidPassword> {
+    let text = Secret::new(String::from_utf8(content).unwrap_or_default());
+    let text = text.expose();
+    let text = text.strip_suffix('\n').map_or(text, |text| text.strip_suffix('\r').unwrap_or(text));
+    let is_binary = text.contains(|char: char| char.is_control() && !char.is_ascii_whitespace());
+    let is_valid = (1..=limits::CREDENTIAL_MAX).contains(&text.len()) && !is_binary;
+    is_valid.then(|| Secret::new(text)).ok_or(InvalidPassword(source))
 }
 
 impl UpstreamTable {

@@ -15,7 +15,7 @@ class Export(World):
         registry = self.api("POST", f"{path}/container/registries", {"name": "${ci}", "description": HOSTILE})["id"]
         rules = [{"effect": "deny", "image": "a/*", "tag": "1.*", "instead": "b", "reason": "${no}"}, {"effect": "allow", "image": "**"}]
         settings = {"username": "u", "password": "stored-password", "rules": rules, "owns": ["a/**"], "on_error": "next", "validity_seconds": 0}
-        settings.update(ca=(self.directory / "ca.pem").read_text(), stands_for="quay.io", description=HOSTILE)
+        settings.update(ca=(self.directory / "ca.pem").read_text(), stands_for="quay.io", token_host="git.example", description=HOSTILE)
         settings.update(hardened=True, counterparts=["a:* = b:1"])
         self.api("POST", f"/api/v1/registries/{registry}/upstreams", {"name": "twin", "url": "https://a.example", **settings})
         self.api("POST", "/api/v1/upstreams", {"group_id": group, "name": "twin", "url": "https://b.example"})

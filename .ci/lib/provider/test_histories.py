@@ -15,6 +15,7 @@ REGISTRIES = ["r0", "r1"]
 UPSTREAM_VALUES = {
     "description": (None, [("", None), ("text", "text")]),
     "username": (None, [("", None), ("a", "a"), ("b", "b")]),
+    "token_host": (None, [("", None), ("Git.Example", "git.example")]),
     "validity_seconds": (86400, [(0, 0), (90, 90)]),
     "on_error": ("stop", [("next", "next")]),
     "stands_for": (None, [("Docker.IO", "docker.io"), ("quay.io", "quay.io")]),
@@ -68,7 +69,7 @@ class Histories(World):
             host = f"{name}-{rng.randrange(2)}.example"
             written["url"] = rng.choice([f"https://{host}", f"https://{host.upper()}/"])
             if written.get("username"):
-                written["password_wo"] = "password"
+                written["password_wo"] = "a\nkey" * 3000
             # Otherwise the provider refuses to delete an upstream that owns names while a registry uses it.
             written["lifecycle"] = {"create_before_destroy": bool(written.get("owns"))}
             self.put(upstreams, name, written, {**stored, "url": f"https://{host}"}, rng.random() < 0.2)

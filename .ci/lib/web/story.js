@@ -86,7 +86,11 @@ async function story({ newPage, inspect, step }) {
     await click("Replace the password");
     await headline("“dhi” refuses our password.");
     await inspect(page, "upstream-refused");
-    await page.getByLabel("Password or token").fill("secret");
+    const password = page.getByLabel("Password or token");
+    await password.fill("{\n}");
+    assert.equal(await password.inputValue(), "{\n}", "a key keeps its line breaks");
+    assert.equal(await password.evaluate((field) => getComputedStyle(field).webkitTextSecurity), "disc");
+    await password.fill("secret");
     await page.keyboard.press("Tab");
     await headline("“dhi” answers and lets us in.");
     const startsATest = await page.locator("#field-url").evaluate((field) => {

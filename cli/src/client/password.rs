@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::io::{self, Read as _};
 use std::path::PathBuf;
 
-use roadstead_proto::domain::limits;
 use roadstead_proto::domain::secret::Secret;
 
 use crate::own_secrets;
+use crate::upstream_table::{InvalidPassword, parse_password};
 
 /// Longer than any password. Limits an endless input.
 const INPUT_MAX: u64 = 64 * 1024;
@@ -43,9 +43,8 @@ pub(crate) enum PasswordError {
          variable or file of its own"
     )]
     Own(String),
-    /// The input is not a single line of text.
-    #[error("{0} does not contain a valid password: it must be one line of 1 to {max} bytes", max = limits::CREDENTIAL_MAX)]
-    NotOneLine(String),
+    #[error(transparent)]
+    Invalid(#[from] InvalidPassword),
 }
 
 impl PasswordFlags {
@@ -89,17 +88,8 @@ impl PasswordFlags {
         } else {
             return Ok(None);
         };
-        one_line(bytes).map(Some).ok_or(PasswordError::NotOneLine(from))
+        Ok(Some(parse_password(bytes, from)?))
     }
-}
-
-/// Editors and `echo` end a text with a line break, which is not part of the password.
-fn one_line(bytes: Vec<u8>) -> Option<Secret> {
-    let text = Secret::new(String::from_utf8(bytes).ok()?);
-    let text = text.expose();
-    let line = text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line));
-    let usable = (1..=limits::CREDENTIAL_MAX).contains(&line.len()) && !line.chars().any(char::is_control);
-    usable.then(|| Secret::new(line))
 }
 
 #[cfg(test)]
@@ -139,7 +129,7 @@ mod tests {
     #[test]
     fn invalid_passwords_are_rejected_and_not_printed() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for text in ["", "\n", "hunter2\nhunter3", &"hunter2".repeat(100)] {
+        for text in ["", "\n", "hunter2\0hunter3", &"hunter2".repeat(2400)] {
             std::fs::write(file.path(), text).unwrap();
             let flags = PasswordFlags { password_file: Some(file.path().to_owned()), ..PasswordFlags::default() };
             let refused = read(&flags).unwrap_err().to_string();

@@ -37,28 +37,33 @@ pub(crate) enum SecretError {
 }
 
 impl SecretReference<'_> {
-    /// The secret; `None` if none is configured.
+    /// The secret, which has one line; `None` if none is configured.
     pub(crate) fn read(&self, variable: Variable<'_>) -> Result<Option<Secret>, SecretError> {
+        let Some(bytes) = self.content(variable)? else { return Ok(None) };
+        // Editors and `echo` end a file with a line break.
+        let secret = String::from_utf8(bytes).ok().map(|text| Secret::new(text.trim_end_matches(['\n', '\r'])));
+        let is_line = |secret: &Secret| !secret.expose().is_empty() && !secret.expose().contains(char::is_control);
+        secret.filter(is_line).map(Some).ok_or(SecretError::NotOneLine { table: self.table.to_owned(), key: self.key })
+    }
+
+    /// The content of the file or variable.
+    pub(crate) fn content(&self, variable: Variable<'_>) -> Result<Option<Vec<u8>>, SecretError> {
         let table = self.table.to_owned();
         let key = self.key;
         if self.is_in_configuration {
             return Err(SecretError::InConfiguration { table, key });
         }
-        let bytes = match (self.file, self.env) {
-            (None, None) => return Ok(None),
-            (Some(_), Some(_)) => return Err(SecretError::Ambiguous { table, key }),
+        match (self.file, self.env) {
+            (None, None) => Ok(None),
+            (Some(_), Some(_)) => Err(SecretError::Ambiguous { table, key }),
             (Some(path), None) => match std::fs::read(path) {
-                Ok(bytes) => bytes,
-                Err(source) => return Err(SecretError::File { table, key, path: path.to_owned(), source }),
+                Ok(bytes) => Ok(Some(bytes)),
+                Err(source) => Err(SecretError::File { table, key, path: path.to_owned(), source }),
             },
             (None, Some(name)) => match variable(name) {
-                Some(value) => value.into_encoded_bytes(),
-                None => return Err(SecretError::Variable { table, key, variable: name.to_owned() }),
+                Some(value) => Ok(Some(value.into_encoded_bytes())),
+                None => Err(SecretError::Variable { table, key, variable: name.to_owned() }),
             },
-        };
-        // Editors and `echo` end a file with a line break.
-        let secret = String::from_utf8(bytes).ok().map(|text| Secret::new(text.trim_end_matches(['\n', '\r'])));
-        let is_line = |secret: &Secret| !secret.expose().is_empty() && !secret.expose().contains(char::is_control);
-        secret.filter(is_line).map(Some).ok_or(SecretError::NotOneLine { table, key })
+        }
     }
 }

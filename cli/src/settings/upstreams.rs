@@ -13,7 +13,7 @@ use roadstead_proto::domain::upstream::{OnError, OnNotFound, UpstreamUrl, Upstre
 
 use super::secret_reference::{SecretError, SecretReference, Variable};
 use crate::own_secrets;
-use crate::upstream_table::{CaError, UpstreamTable};
+use crate::upstream_table::{CaError, InvalidPassword, UpstreamTable, parse_password};
 
 /// The upstreams if none is configured, in lookup order.
 pub(crate) const DEFAULTS: [&str; 3] =
@@ -26,6 +26,7 @@ pub(crate) struct InitialUpstream {
     pub(crate) url: UpstreamUrl,
     pub(crate) description: Option<String>,
     pub(crate) credentials: Option<UpstreamPassword>,
+    pub(crate) token_host: Option<Namespace>,
     /// How long a tag is fresh. Zero: for ever.
     pub(crate) validity: Duration,
     /// How long a stale tag is served while the upstream fails.
@@ -74,8 +75,8 @@ pub(crate) enum UpstreamError {
     Group(String),
     #[error("`owns` of upstream `{name}` is invalid: {source}")]
     Owns { name: String, source: OwnedImagesError },
-    #[error("`stands_for` of upstream `{name}` {reason}")]
-    StandsFor { name: String, reason: NamespaceError },
+    #[error("`{key}` of upstream `{name}` {reason}")]
+    Host { key: &'static str, name: String, reason: NamespaceError },
     #[error("`counterparts` of upstream `{name}`: {reason}")]
     Counterparts { name: String, reason: ExceptionsError },
     #[error("`ca` of upstream `{name}` cannot be used")]
@@ -100,14 +101,10 @@ pub(crate) enum UpstreamError {
     NoPassword(String),
     #[error("upstream `{0}` has a password but no user name; add `username`")]
     NoUsername(String),
-    #[error("{what} of upstream `{name}` has {length} bytes; it must have 1 to {max}", max = limits::CREDENTIAL_MAX)]
-    Length {
-        /// Name of the upstream.
-        name: String,
-        /// `the user name` or `the password`.
-        what: &'static str,
-        length: usize,
-    },
+    #[error("the user name of upstream `{name}` has {length} bytes; it must have 1 to {max}", max = limits::CREDENTIAL_MAX)]
+    UsernameLength { name: String, length: usize },
+    #[error(transparent)]
+    InvalidPassword(#[from] InvalidPassword),
 }
 
 /// Validates the upstreams. `validity` is for those without one of their own.
@@ -155,6 +152,8 @@ fn resolve_one(
         url,
         description,
         credentials: credentials(&name, table, variable)?,
+        token_host: Namespace::optional(table.token_host.as_deref().unwrap_or_default())
+            .map_err(|reason| UpstreamError::Host { key: "token_host", name: name.clone(), reason })?,
         validity: table.cache_validity.map_or(validity, |validity| validity.0),
         stale_if_error: table.stale_if_error.map_or(limits::STALE_IF_ERROR_DEFAULT, |duration| duration.0),
         on_not_found: table.on_not_found.unwrap_or_default().into(),
@@ -167,7 +166,11 @@ fn resolve_one(
             .read_ca()
             .map_err(|source| UpstreamError::Ca { name: name.clone(), source })?
             .filter(|pem| !pem.is_empty()),
-        stands_for: table.namespace().map_err(|reason| UpstreamError::StandsFor { name: name.clone(), reason })?,
+        stands_for: table.namespace().map_err(|reason| UpstreamError::Host {
+            key: "stands_for",
+            name: name.clone(),
+            reason,
+        })?,
         hardened: table.hardened.unwrap_or_default(),
         counterparts: CounterpartExceptions::parse(table.counterparts.as_deref().unwrap_or_default())
             .map_err(|reason| UpstreamError::Counterparts { name: name.clone(), reason })?,
@@ -191,7 +194,8 @@ fn credentials(
     if is_own_file || table.password_env.as_ref().is_some_and(|name| own_secrets::is_own_variable(name)) {
         return Err(UpstreamError::OwnSecret(name.to_owned()));
     }
-    let (username, password) = match (&table.username, password.read(variable)?) {
+    let parse = |content| parse_password(content, format!("the file or variable of upstream `{name}`"));
+    let (username, password) = match (&table.username, password.content(variable)?.map(parse).transpose()?) {
         (None, None) => return Ok(None),
         (Some(_), None) => return Err(UpstreamError::NoPassword(name.to_owned())),
         (None, Some(_)) => return Err(UpstreamError::NoUsername(name.to_owned())),
@@ -200,10 +204,8 @@ fn credentials(
         }
         (Some(username), Some(password)) => (username.clone(), password),
     };
-    for (what, length) in [("the user name", username.len()), ("the password", password.expose().len())] {
-        if !(1..=limits::CREDENTIAL_MAX).contains(&length) {
-            return Err(UpstreamError::Length { name: name.to_owned(), what, length });
-        }
+    if !(1..=limits::CREDENTIAL_MAX).contains(&username.len()) {
+        return Err(UpstreamError::UsernameLength { name: name.to_owned(), length: username.len() });
     }
     Ok(Some(UpstreamPassword { username, password }))
 }

@@ -78,7 +78,7 @@ fn a_file_may_say_more() {
 }
 
 #[test]
-fn a_password_file_is_one_line() {
+fn a_password_file_is_text_without_its_last_line_break() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("password");
     let read = |content: &[u8]| {
@@ -88,10 +88,11 @@ fn a_password_file_is_one_line() {
     for content in ["pass word", "pass word\n", "pass word\r\n"] {
         assert_eq!(read(content.as_bytes()).unwrap().credentials.unwrap().password.expose(), "pass word");
     }
-    assert!(read(b"").unwrap_err().to_string().contains("not one line"));
-    assert!(read(b"one\ntwo\n").unwrap_err().to_string().contains("not one line"));
-    assert!(read(b"\xff\xfe").unwrap_err().to_string().contains("not one line"));
-    assert!(read(&[b'x'; 511]).unwrap_err().to_string().contains("has 511 bytes"));
+    let longest = "a\r\n\tb\n}}".repeat(2048);
+    assert!(read(format!("{longest}\n").as_bytes()).unwrap().credentials.unwrap().password.expose() == longest);
+    for content in [&b""[..], b"A=1\0B=2", b"\xff\xfe", &[b'x'; 16385]] {
+        assert!(read(content).unwrap_err().to_string().contains("must be text of 1 to 16384 bytes"));
+    }
 }
 
 #[test]

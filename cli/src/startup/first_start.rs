@@ -5,6 +5,7 @@ use roadstead_proto::domain::command::Bootstrap;
 use roadstead_proto::domain::configuration::Configuration;
 use roadstead_proto::domain::object::DEFAULT_GROUP;
 use roadstead_proto::domain::registry::{Registry, RegistryId};
+use roadstead_proto::domain::text::abbreviated;
 use roadstead_proto::domain::upstream::{ApprovedSettings, Upstream, UpstreamSettings};
 
 use crate::settings::Settings;
@@ -24,6 +25,7 @@ fn sealed(upstream: &InitialUpstream, keyring: &Keyring) -> Result<UpstreamSetti
     let credentials = upstream.credentials.as_ref();
     Ok(UpstreamSettings {
         credentials: credentials.map(|pair| keyring.credentials(&pair.username, &pair.password)).transpose()?,
+        token_host: upstream.token_host.clone(),
         description: upstream.description.clone(),
         validity: upstream.validity,
         stale_if_error: upstream.stale_if_error,
@@ -78,6 +80,7 @@ fn is_equal(upstream: &InitialUpstream, stored: &UpstreamSettings, keyring: &Key
         && upstream.url == stored.url
         && upstream.description == stored.description
         && is_same_account
+        && upstream.token_host == stored.token_host
         && upstream.validity == stored.validity
         && upstream.stale_if_error == stored.stale_if_error
         && upstream.on_not_found == stored.on_not_found
@@ -94,7 +97,8 @@ fn described(settings: &UpstreamSettings) -> String {
     let validity = settings.validity;
     let validity =
         if validity.is_zero() { "valid for ever".to_owned() } else { format!("valid for {}", DurationText(validity)) };
-    let account = settings.credentials.as_ref().map(|credentials| format!(", as {}", credentials.username));
+    let account =
+        settings.credentials.as_ref().map(|credentials| format!(", as {}", abbreviated(&credentials.username)));
     format!("{}={} ({validity}{})", settings.name, settings.url, account.unwrap_or_default())
 }
 

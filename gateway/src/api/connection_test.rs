@@ -1,6 +1,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::upstream::ConnectionFields;
+
+/// The settings that a connection test uses.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionTestFields {
+    #[serde(flatten)]
+    pub connection: ConnectionFields,
+    /// A host on another domain that may get the credentials as its token endpoint.
+    pub token_host: Option<String>,
+}
+
 /// The result of a connection test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionTest {

@@ -9,7 +9,7 @@
 //! | `upstream` | fields of an upstream, such as `cache_validity_hours`, `on_error` and `owns`; never its password |
 //! | `link` | fields of an upstream's position in a registry |
 //! | `rule` | fields of a rule that allows or denies images |
-//! | `connection_test` | fields of a connection test's result |
+//! | `connection_test` | fields of a connection test and its result |
 //! | `group` | fields of a group; how a request names one, by ID or path |
 //! | `token` | fields of a token and of the caller; the names of the roles |
 //! | `cache_entry` | fields of a cache entry, and the search in a list of them |
@@ -81,7 +81,7 @@ pub use cache_entry::{CacheEntry, CacheEntryQuery};
 pub use claim_rule::{ClaimRule, ClaimRuleFields};
 pub use cleanup_policy::{CleanupPolicy, CleanupPolicyFields, CleanupRun, CleanupStatus};
 pub use cluster::{Cluster, ClusterGateway, ClusterNode, Region};
-pub use connection_test::ConnectionTest;
+pub use connection_test::{ConnectionTest, ConnectionTestFields};
 pub use expiry::Expiry;
 pub use explanation::{
     DecidingRule, Deletion, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, PermittedPuller, Pulled,

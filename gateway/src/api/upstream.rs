@@ -76,6 +76,8 @@ pub struct FullUpstream {
     pub ca: Option<String>,
     /// The registry that it is a mirror of, such as `docker.io`; null if none.
     pub stands_for: Option<String>,
+    /// The host on another domain that may get the credentials as its token endpoint; null if none.
+    pub token_host: Option<String>,
     /// Whether its images count as hardened in the adoption report.
     #[serde(default)]
     pub hardened: bool,
@@ -158,10 +160,10 @@ pub struct ConnectionFields {
     /// to another address.
     #[schemars(length(max = limits::UPSTREAM_URL_MAX))]
     pub url: Option<String>,
-    /// User name for the upstream registry, with `password`; at most 510 characters.
+    /// User name for the upstream registry, with `password`; at most 16 KiB.
     #[schemars(length(max = limits::CREDENTIAL_MAX))]
     pub username: Option<String>,
-    /// At most 510 characters. Never returned.
+    /// At most 16 KiB, and may have several lines. Never returned.
     #[serde(default, with = "super::secret_field")]
     #[schemars(with = "Option<String>", length(max = limits::CREDENTIAL_MAX))]
     pub password: Option<Secret>,
@@ -206,6 +208,10 @@ pub struct FullUpstreamFields {
     /// The registry that it is a mirror of, such as `docker.io`: it serves the requests that name it by `?ns=`. An empty text removes it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
+    /// A host on another domain that may get the credentials as its token endpoint. An empty text removes it. Unless an admin sets
+    /// it, a new one removes the stored credentials, as a new `url` does.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub token_host: Option<String>,
     /// Whether its images count as hardened in the adoption report. Default: false.
     pub hardened: Option<bool>,
     /// Exceptions that name the images here that replace others, such as `golang:* = golang:1.25-dev` or `library/foo = none`; at
@@ -275,6 +281,7 @@ impl FullUpstream {
             owns: settings.owns.patterns().iter().map(|pattern| pattern.as_str().to_owned()).collect(),
             ca: settings.ca.as_deref().map(str::to_owned),
             stands_for: settings.stands_for.as_ref().map(ToString::to_string),
+            token_host: settings.token_host.as_ref().map(ToString::to_string),
             hardened: settings.hardened,
             counterparts: settings.counterparts.texts(),
             registry_upstreams: UpstreamPosition::list(configuration, upstream.id),

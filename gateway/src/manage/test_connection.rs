@@ -21,7 +21,7 @@ use super::request::Call;
 use super::serve::Route;
 use super::upstream_settings::{self, CredentialChange, UsernamePassword};
 use super::upstreams::{credentials, permitted};
-use crate::api::{ConnectionFields, ConnectionTest};
+use crate::api::{ConnectionTest, ConnectionTestFields};
 use crate::meta::snapshot::{UpstreamCredentials, UpstreamView};
 use crate::upstream::connection_test;
 use crate::upstream::credential_guard::UNSAVED_UPSTREAM;
@@ -108,21 +108,28 @@ fn is_answer(fault: &UpstreamFault) -> bool {
     )
 }
 
-async fn test_new(call: Call, fields: ConnectionFields) -> Result<Reply, ApiError> {
+async fn test_new(call: Call, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?;
-    let url = upstream_settings::url(&fields)?.ok_or_else(|| ApiError::missing("url"))?;
-    let pair = credentials(&call, fields)?.pair()?;
+    let url = upstream_settings::url(&fields.connection)?.ok_or_else(|| ApiError::missing("url"))?;
+    let pair = credentials(&call, &fields.connection)?.pair()?;
     permitted_address(&call, &url).await?;
-    run(call, Target { group: group.id, stored: None, url, sign_in: signing_in(pair), ca: None }).await
+    let mut settings = UpstreamSettings::new("", url);
+    upstream_settings::set_token_host(fields.token_host.as_deref(), call.caller.role, &mut settings)?;
+    run(call, Target { group: group.id, stored: None, settings, sign_in: signing_in(pair) }).await
 }
 
-async fn test_stored(call: Call, fields: ConnectionFields) -> Result<Reply, ApiError> {
+async fn test_stored(call: Call, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
     let upstream = call.upstream(&call.configuration().await?, call.id())?;
     let stored = &upstream.settings;
     let keyring = &call.manage.keyring;
-    let other = upstream_settings::url(&fields)?.filter(|url| !stored.url.is_same_address(url));
-    let entered = credentials(&call, fields)?;
-    let sign_in = match entered.amend(stored.credentials.as_ref(), other.is_some(), keyring) {
+    let other = upstream_settings::url(&fields.connection)?.filter(|url| !stored.url.is_same_address(url));
+    let url = other.clone().unwrap_or_else(|| stored.url.clone());
+    let mut settings = UpstreamSettings { ca: stored.ca.clone(), ..UpstreamSettings::new("", url) };
+    settings.token_host.clone_from(&stored.token_host);
+    let has_new_host =
+        upstream_settings::set_token_host(fields.token_host.as_deref(), call.caller.role, &mut settings)?;
+    let entered = credentials(&call, &fields.connection)?;
+    let sign_in = match entered.amend(stored.credentials.as_ref(), has_new_host || other.is_some(), keyring) {
         Ok(CredentialChange::Set(pair)) => signing_in(Some(pair)),
         Ok(CredentialChange::Cleared) => UpstreamCredentials::Anonymous,
         Ok(CredentialChange::Kept) => UpstreamCredentials::of(stored.credentials.as_ref(), keyring),
@@ -133,8 +140,7 @@ async fn test_stored(call: Call, fields: ConnectionFields) -> Result<Reply, ApiE
     if let Some(url) = &other {
         permitted_address(&call, url).await?;
     }
-    let url = other.unwrap_or_else(|| stored.url.clone());
-    run(call, Target { group: upstream.group, stored: Some(upstream.id), url, sign_in, ca: stored.ca.clone() }).await
+    run(call, Target { group: upstream.group, stored: Some(upstream.id), settings, sign_in }).await
 }
 
 fn signing_in(pair: Option<UsernamePassword>) -> UpstreamCredentials {
@@ -157,9 +163,8 @@ struct Target {
     group: GroupId,
     /// `None` if the upstream does not exist yet.
     stored: Option<UpstreamId>,
-    url: UpstreamUrl,
+    settings: UpstreamSettings,
     sign_in: UpstreamCredentials,
-    ca: Option<Arc<str>>,
 }
 
 /// Runs in its own task, so that the test is recorded and counts as running even if the client disconnects.
@@ -169,11 +174,11 @@ async fn run(call: Call, target: Target) -> Result<Reply, ApiError> {
 }
 
 async fn test(call: &Call, target: Target) -> ConnectionTest {
-    let Target { group, stored, url, sign_in, ca } = target;
+    let Target { group, stored, settings, sign_in } = target;
     let upstream = Upstream {
         id: UNSAVED_UPSTREAM,
         group,
-        settings: UpstreamSettings { ca, ..UpstreamSettings::new("", url) },
+        settings,
         epoch: Epoch(0),
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
@@ -186,7 +191,9 @@ async fn test(call: &Call, target: Target) -> ConnectionTest {
     let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
     let mut view = UpstreamView { source, ..UpstreamView::new(upstream, label, sign_in) };
     let saved = stored.and_then(|id| call.manage.snapshots.current().upstream(id));
-    if let Some(saved) = saved.filter(|saved| saved.source == view.source) {
+    if let Some(saved) = saved.filter(|saved| {
+        saved.source == view.source && saved.upstream.settings.token_host == view.upstream.settings.token_host
+    }) {
         view.upstream.id = saved.upstream.id;
         view.upstream.settings.name.clone_from(&saved.upstream.settings.name);
         view.label = Arc::clone(&saved.label);
@@ -221,6 +228,10 @@ async fn connect(call: &Call, view: &UpstreamView) -> (ConnectionTest, bool) {
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
     if !hides_ports || is_answer(fault) {
         return (ConnectionTest::of(&tested), call.caller.role == Role::Admin && !is_answer(fault));
+    }
+    if matches!(fault, UpstreamFault::ForeignRealm(_)) {
+        // A registry has answered. This text names the setting, but not the host.
+        return (ConnectionTest::failed(&fault.to_string()), false);
     }
     tokio::time::sleep(deadline.remaining()).await;
     (ConnectionTest::failed(NO_REGISTRY), false)

@@ -22,7 +22,21 @@ pub(super) fn url(fields: &ConnectionFields) -> Result<Option<UpstreamUrl>, ApiE
     fields.url.as_ref().map(|text| text.parse().map_err(|error| ApiError::field("url", error))).transpose()
 }
 
-/// Applies all fields except for the address and the credentials.
+/// Sets the token host, and returns whether the stored credentials are unusable with it. Only an admin decides that a password which the
+/// caller may not know goes to a further host.
+pub(super) fn set_token_host(
+    text: Option<&str>,
+    role: Role,
+    settings: &mut UpstreamSettings,
+) -> Result<bool, ApiError> {
+    let Some(text) = text else { return Ok(false) };
+    let host = Namespace::optional(text).map_err(|error| ApiError::field("token_host", error))?;
+    let is_new = host.is_some() && host != settings.token_host;
+    settings.token_host = host;
+    Ok(is_new && role != Role::Admin)
+}
+
+/// Applies all fields except for the address, the token host and the credentials.
 pub(super) fn apply(fields: &FullUpstreamFields, by: Role, settings: &mut UpstreamSettings) -> Result<(), ApiError> {
     // The maximum of GitLab's database column, some 245,000 years.
     const HOURS_MAX: u64 = i32::MAX as u64;
@@ -114,8 +128,8 @@ impl CredentialParams {
     pub(super) fn new(fields: ConnectionFields) -> Result<Self, ApiError> {
         let ConnectionFields { username, password, .. } = fields;
         for (name, text) in [("username", username.as_deref()), ("password", password.as_ref().map(Secret::expose))] {
-            if text.is_some_and(|text| text.chars().nth(limits::CREDENTIAL_MAX).is_some()) {
-                let reason = format!("is too long (maximum is {} characters)", limits::CREDENTIAL_MAX);
+            if text.is_some_and(|text| text.len() > limits::CREDENTIAL_MAX) {
+                let reason = format!("is too long (maximum is {} bytes)", limits::CREDENTIAL_MAX);
                 return Err(ApiError::field(name, reason));
             }
         }

@@ -107,7 +107,8 @@ pub(super) async fn new_settings(call: &Call, mut fields: FullUpstreamFields) ->
     let url = upstream_settings::url(&connection)?.ok_or_else(|| ApiError::missing("url"))?;
     let mut settings = UpstreamSettings::new("", url);
     upstream_settings::apply(&fields, call.caller.role, &mut settings)?;
-    let credentials = credentials(call, connection)?.pair()?;
+    upstream_settings::set_token_host(fields.token_host.as_deref(), call.caller.role, &mut settings)?;
+    let credentials = credentials(call, &connection)?.pair()?;
     settings.credentials = credentials.map(|pair| pair.seal(&call.manage.keyring)).transpose()?;
     permitted(call, &settings.url).await?;
     Ok(settings)
@@ -118,7 +119,9 @@ const OWN_SECRET_MIN: usize = 16;
 
 /// The credentials of a request. Refuses a token or key of this server: a client that reads passwords from places that others name
 /// could send one by mistake, and the upstream would receive it.
-pub(super) fn credentials(call: &Call, fields: ConnectionFields) -> Result<CredentialParams, ApiError> {
+pub(super) fn credentials(call: &Call, fields: &ConnectionFields) -> Result<CredentialParams, ApiError> {
+    // First, because the length bounds the search below.
+    let params = CredentialParams::new(fields.clone())?;
     let snapshot = call.manage.snapshots.current();
     let is_own =
         |text: &str| snapshot.tokens.presented(&TokenHash::of(text)).is_some() || call.manage.keyring.has_key(text);
@@ -132,7 +135,7 @@ pub(super) fn credentials(call: &Call, fields: ConnectionFields) -> Result<Crede
         warn!(request = ?call.request, name = call.caller.name().name, "a secret of Roadstead was given as the password of an upstream: replace it unless this caller may know it");
         return Err(ApiError::field("password", "is a token or key of Roadstead itself, and is not sent to upstreams"));
     }
-    CredentialParams::new(fields)
+    Ok(params)
 }
 
 /// Refuses an address that the network policy closes. Only admins learn that a host name resolves to one: others could explore which
@@ -186,8 +189,10 @@ fn changed(
 ) -> Result<UpstreamSettings, ApiError> {
     let keyring = &call.manage.keyring;
     let mut settings = upstream.settings.clone();
-    let has_moved = url.is_some_and(|url| !settings.url.is_same_address(url));
-    let credentials = credentials(call, fields.common.connection.clone())?;
+    let has_new_host =
+        upstream_settings::set_token_host(fields.token_host.as_deref(), call.caller.role, &mut settings)?;
+    let has_moved = has_new_host || url.is_some_and(|url| !settings.url.is_same_address(url));
+    let credentials = credentials(call, &fields.common.connection)?;
     match credentials.amend(settings.credentials.as_ref(), has_moved, keyring)? {
         CredentialChange::Kept => {}
         CredentialChange::Cleared => settings.credentials = None,

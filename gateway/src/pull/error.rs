@@ -337,6 +337,9 @@ fn fetch(content: RequestedContent, name: &str, hint: Option<&str>, error: &Fetc
             format!("too many requests wait for upstream `{upstream}`; try again after the time in Retry-After");
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &reason);
     }
+    if let FetchError::Upstream { fault: fault @ UpstreamFault::ForeignRealm(_), .. } = error {
+        return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &format!("an upstream fails: {fault}"));
+    }
     match error.code() {
         ErrorCode::NotFound => {
             let code = match content {

@@ -3,6 +3,7 @@
 //! "Not here" leads to the next upstream, which may have another image of the same name. So it must be the registry's own
 //! answer: a proxy, a firewall or a server in maintenance sends the same statuses.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -61,7 +62,9 @@ impl StatusResponse {
         let mut body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
         // Clients, stories and the log get the message. Replacing only the secret would show where in a known sentence it was.
         let has_secret = |text: &str| sent.is_some_and(|sent| repeats_credentials(text, sent));
-        body.codes.retain(|code| !has_secret(code));
+        if body.codes.first().is_some_and(|code| has_secret(code)) {
+            body.codes.clear();
+        }
         if has_secret(&body.message) {
             body.message.clear();
         }
@@ -163,15 +166,18 @@ impl StatusResponse {
     }
 }
 
-/// Whether a message has the value of an `Authorization` header, or the password in it. The end of the value may be cut off or
-/// percent-encoded.
+/// Whether a message has a part of an `Authorization` header, of the password in it, or of a user name that is long enough to be a token.
+/// Servers shorten and escape the values that they repeat.
 fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
     const COMPARED_BYTES: usize = 16;
     let Some((_, value)) = sent.to_str().ok().and_then(|header| header.split_once(' ')) else { return false };
     let pair = STANDARD.decode(value).ok().and_then(|pair| String::from_utf8(pair).ok()).map(Secret::new);
-    let password = pair.as_ref().and_then(|pair| pair.expose().split_once(':')).map(|(_, password)| password);
-    let beginning = value.get(..COMPARED_BYTES).unwrap_or(value).trim_end_matches('=');
-    password.into_iter().chain([beginning]).any(|secret| !secret.is_empty() && message.contains(secret))
+    let (username, password) = pair.as_ref().and_then(|pair| pair.expose().split_once(':')).unwrap_or_default();
+    let token = if username.len() > limits::NAME_MAX { username } else { "" };
+    let parts: HashSet<_> = message.as_bytes().windows(COMPARED_BYTES).collect();
+    [value.trim_end_matches('='), password, token].into_iter().filter(|secret| !secret.is_empty()).any(|secret| {
+        message.contains(secret) || secret.as_bytes().windows(COMPARED_BYTES).any(|part| parts.contains(part))
+    })
 }
 
 /// Fails if the headers of a successful response are those of a web page instead of the content.
@@ -266,6 +272,18 @@ pub(super) fn date(headers: &HeaderMap, name: &HeaderName) -> Option<Timestamp> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_part_of_long_credentials_counts_as_repeated() {
+        let username = format!("eyJhbGciOiJSUzI1NiJ9.{}", "e".repeat(800));
+        let pair = format!("{username}:{{\n  \"private_key\": \"MIIEvQIBADANBgkqhkiG9w0BAQEFAASC\"\n}}");
+        let value = STANDARD.encode(pair);
+        let sent = HeaderValue::from_str(&format!("Basic {value}")).unwrap();
+        for part in [&username[..40], r#"{\n  \"private_key\": \"MIIEvQIBADANBgkqhki..."#, &value[1100..]] {
+            assert!(repeats_credentials(&format!("blocked for {part}"), &sent), "{part}");
+        }
+        assert!(!repeats_credentials("blocked by a policy of the project", &sent));
+    }
 
     #[test]
     fn codes_and_messages_are_found_in_error_bodies_of_any_shape() {

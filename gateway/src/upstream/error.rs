@@ -91,7 +91,7 @@ pub enum UpstreamFault {
     #[error("the stored credentials cannot be decrypted; {SEE_LOG}")]
     CredentialsSealed(String),
     /// The token realm is on a host that must not get the credentials.
-    #[error("the token realm is on another domain, so the credentials were not sent; {SEE_LOG}")]
+    #[error("its token endpoint {FOREIGN_REALM}; the gateway's log has the host")]
     ForeignRealm(String),
     /// The target of a redirect did not have the content: the link expired, or the target has a defect. The registry
     /// itself has just confirmed that it has the content.
@@ -126,6 +126,8 @@ pub enum UpstreamFault {
 }
 
 const SEE_LOG: &str = "the gateway's log has the cause";
+const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; the upstream's setting \
+                             `token_host` (--token-host) allows a host on another domain";
 
 /// A pause after a failed connection has the same text as the fault, so that the two tell nothing about the internal network.
 fn after_pause(fault: &UpstreamFault) -> String {
@@ -207,9 +209,7 @@ impl UpstreamFault {
             Self::ForbiddenAddress(cause) => cause.clone(),
             Self::Timeout(waited) => format!("no response within {waited:?}"),
             Self::CredentialsSealed(cause) => format!("the stored credentials cannot be decrypted: {cause}"),
-            Self::ForeignRealm(host) => {
-                format!("the token realm {host} is on another domain, so the credentials were not sent")
-            }
+            Self::ForeignRealm(host) => format!("the token endpoint at {host} {FOREIGN_REALM}"),
             Self::Redirect(cause) => format!("redirect not followed: {cause}"),
             Self::BadAnswer(cause) => format!("invalid response: {cause}"),
             Self::Damaged(cause) => format!("damaged content: {cause}"),

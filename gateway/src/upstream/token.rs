@@ -9,6 +9,7 @@ use http::header::{ACCEPT, AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::time::Monotonic;
@@ -126,13 +127,14 @@ fn secret_header(text: &str) -> Result<HeaderValue, UpstreamFault> {
     Ok(value)
 }
 
-/// Whether credentials of a registry may be sent to this realm. It needs the same host or the same registrable domain,
-/// and must not downgrade from https to http.
-fn may_see_credentials(registry: &Url, realm: &Url) -> bool {
+/// Whether credentials of a registry may be sent to this realm. It needs the same host, the same registrable domain or the
+/// upstream's `token_host`, and must not downgrade from https to http.
+fn may_see_credentials(registry: &Url, token_host: Option<&Namespace>, realm: &Url) -> bool {
     if registry.scheme() == "https" && realm.scheme() != "https" {
         return false;
     }
     match (registry.host(), realm.host()) {
+        _ if token_host.is_some_and(|host| host.is_host_of(realm)) => true,
         (Some(Host::Domain(a)), Some(Host::Domain(b))) if a != b => {
             matches!((psl::domain_str(a), psl::domain_str(b)), (Some(a), Some(b)) if a == b)
         }
@@ -199,7 +201,9 @@ impl UpstreamTokens {
         let tokens = Arc::clone(self);
         let registry = settings.url.api("");
         let ca = settings.ca.clone();
-        let fetch = TokenFetch { tokens, key, registry, referred_by: sent.server, credentials, ca, account };
+        let token_host = settings.token_host.clone();
+        let fetch =
+            TokenFetch { tokens, key, registry, token_host, referred_by: sent.server, credentials, ca, account };
         if scope.is_empty() {
             return Ok(fetch.without_repository().await?.map(fresh));
         }
@@ -217,6 +221,7 @@ struct TokenFetch {
     tokens: Arc<UpstreamTokens>,
     key: TokenKey,
     registry: Url,
+    token_host: Option<Namespace>,
     referred_by: ReferredBy,
     credentials: Option<HeaderValue>,
     ca: Option<Arc<str>>,
@@ -289,7 +294,7 @@ impl TokenFetch {
         let mut url = redirect::as_written(&self.key.realm)
             .filter(|url| matches!(url.scheme(), "http" | "https"))
             .ok_or_else(|| UpstreamFault::BadAnswer("the token realm is not an http or https URL".to_owned()))?;
-        if self.credentials.is_some() && !may_see_credentials(&self.registry, &url) {
+        if self.credentials.is_some() && !may_see_credentials(&self.registry, self.token_host.as_ref(), &url) {
             return Err(foreign_realm(&url));
         }
         let service = self.key.service.as_deref().map(|service| ("service", service));
@@ -334,7 +339,7 @@ impl TokenFetch {
                 return withheld.filter(|_| is_refused).map_or(Ok(response), Err);
             }
             chain.advance(&response)?;
-            if credentials.is_some() && !may_see_credentials(&self.registry, &chain.url) {
+            if credentials.is_some() && !may_see_credentials(&self.registry, self.token_host.as_ref(), &chain.url) {
                 withheld = Some(foreign_realm(&chain.url));
             }
         }

@@ -19,8 +19,9 @@ use crate::upstream::http_exchange::ExchangeError;
 
 #[test]
 fn credentials_stay_in_the_registrable_domain() {
-    let may =
-        |registry: &str, realm: &str| may_see_credentials(&Url::parse(registry).unwrap(), &Url::parse(realm).unwrap());
+    let may = |registry: &str, realm: &str| {
+        may_see_credentials(&Url::parse(registry).unwrap(), None, &Url::parse(realm).unwrap())
+    };
     assert!(may("https://registry-1.docker.io", "https://auth.docker.io/token"));
     assert!(may("https://ghcr.io", "https://ghcr.io/token"));
     assert!(may("http://127.0.0.1:5000", "http://127.0.0.1:5001/token"));
@@ -32,6 +33,24 @@ fn credentials_stay_in_the_registrable_domain() {
     assert!(!may("https://[fd00::1]", "https://[fd00::2]/token"));
     assert!(may("https://[fd00::1]", "https://[fd00::1]:8443/token"));
     assert!(!may("https://com", "https://org"));
+}
+
+#[test]
+fn a_token_host_allows_that_host_alone() {
+    let registry = Url::parse("https://registry.example").unwrap();
+    for (host, realm, expected) in [
+        ("Git.Other.example", "https://git.other.example:8443/jwt/auth", true),
+        ("git.other.example:443", "https://git.other.example/", true),
+        ("[fd00::1]:8443", "https://[fd00::1]:8443/", true),
+        ("git.other.example", "https://registry.example/token", true),
+        ("git.other.example:443", "https://git.other.example:8443/", false),
+        ("git.other.example", "http://git.other.example/", false),
+        ("git.other.example", "https://pages.git.other.example/", false),
+        ("git.other.example", "https://www.other.example/", false),
+    ] {
+        let may = may_see_credentials(&registry, Some(&host.parse().unwrap()), &Url::parse(realm).unwrap());
+        assert_eq!(may, expected, "{host} {realm}");
+    }
 }
 
 /// Redirects the first request, and records which server led to each.
@@ -150,7 +169,7 @@ proptest! {
         (left, right) in ("([xy]\\.){0,2}", "([xy]\\.){0,2}"),
         (a, b) in any::<([u8; 4], [u8; 4])>(),
     ) {
-        let may = |a: &str, b: &str| may_see_credentials(&Url::parse(a).unwrap(), &Url::parse(b).unwrap());
+        let may = |a: &str, b: &str| may_see_credentials(&Url::parse(a).unwrap(), None, &Url::parse(b).unwrap());
         let name = |left: &str, domain: &str| format!("https://{left}{domain}.{below}");
         prop_assert_eq!(may(&name(&left, &one), &name(&right, &other)), one == other);
         let address = |bytes: [u8; 4]| format!("https://{}", std::net::Ipv4Addr::from(bytes));

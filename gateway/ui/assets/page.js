@@ -119,7 +119,7 @@ on("change", "#field-url", (url, event) => {
   if (url.form.password?.value) event.stopPropagation();
 });
 // The result of the previous test no longer applies.
-on("input", "[data-connection] input", (input) => {
+on("input", "[data-connection] :is(input, textarea), #field-token_host", (input) => {
   input.form.querySelector('button[value="force"]')?.remove();
   if (input.ariaInvalid) input.parentElement.querySelector(".bad")?.replaceChildren();
   input.ariaInvalid = null;

@@ -16,8 +16,10 @@ const ESCAPED: &AsciiSet =
 pub struct Fields(Vec<(String, String)>);
 
 impl Fields {
+    /// Browsers send every line break as CR LF. It becomes LF again, as in the text that was pasted.
     pub fn parse(encoded: &[u8]) -> Self {
-        Self(url::form_urlencoded::parse(encoded).take(FIELDS_MAX).map(|(n, v)| (n.into(), v.into())).collect())
+        let pairs = url::form_urlencoded::parse(encoded).take(FIELDS_MAX);
+        Self(pairs.map(|(name, value)| (name.into(), value.replace("\r\n", "\n"))).collect())
     }
 
     /// Replaces a value.

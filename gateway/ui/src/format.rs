@@ -6,6 +6,7 @@ use std::time::Duration;
 use askama::filters::Safe;
 use chrono::{DateTime, Datelike as _, FixedOffset, NaiveTime, Offset as _, Utc};
 use roadstead_gateway::api::Time;
+pub use roadstead_proto::domain::text::abbreviated;
 use roadstead_proto::domain::time::Timestamp;
 
 pub const HOUR: Duration = Duration::from_secs(3600);

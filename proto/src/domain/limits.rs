@@ -14,8 +14,8 @@ pub const DESCRIPTION_MAX: usize = 1024;
 pub const GROUP_PATH_MAX: usize = 255;
 /// Longest upstream URL (management contract).
 pub const UPSTREAM_URL_MAX: usize = 255;
-/// Longest user name or password of an upstream (management contract).
-pub const CREDENTIAL_MAX: usize = 510;
+/// Longest user name or password of an upstream, in bytes. Passwords of ECR and keys of Google have 2 to 4 KiB.
+pub const CREDENTIAL_MAX: usize = 16 * 1024;
 /// Longest PEM text with the certificate authorities of an upstream: some ten certificates.
 pub const UPSTREAM_CA_MAX: usize = 32 * 1024;
 /// Most upstreams of one registry by default (management contract).
@@ -23,7 +23,7 @@ pub const UPSTREAMS_PER_REGISTRY: usize = 20;
 /// Most registries of one group by default (management contract).
 pub const REGISTRIES_PER_GROUP: usize = 1000;
 
-/// Largest configuration of one group by default, in bytes: ten thousand upstreams with a few rules each, or seventeen with every
+/// Largest configuration of one group by default, in bytes: ten thousand upstreams with a few rules each, or fifteen with every
 /// field at its maximum.
 pub const CONFIGURATION_PER_GROUP: u64 = 4 << 20;
 /// Largest configuration of all groups, in bytes. Gateways read it in one message ([`RPC_MESSAGE_MAX`]) after each change: one to

@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use url::Url;
+
 use super::limits;
 
 /// Names of Docker Hub in image references and in the configuration of container engines.
@@ -30,6 +32,20 @@ impl Namespace {
     /// For any other text.
     pub fn host(text: &str) -> Result<Self, NamespaceError> {
         if text.contains(['.', ':']) || text == "localhost" { text.parse() } else { Err(NamespaceError) }
+    }
+
+    /// Parses the host of a setting, which an empty text removes.
+    ///
+    /// # Errors
+    /// If the text is no host.
+    pub fn optional(text: &str) -> Result<Option<Self>, NamespaceError> {
+        (!text.is_empty()).then(|| text.parse()).transpose()
+    }
+
+    /// Whether a URL has this host, and this port if there is one.
+    pub fn is_host_of(&self, url: &Url) -> bool {
+        let host = url.host_str().unwrap_or_default();
+        *self.0 == *host || *self.0 == format!("{host}:{}", url.port_or_known_default().unwrap_or_default())
     }
 
     pub fn as_str(&self) -> &str {

@@ -49,6 +49,13 @@ pub fn shell_word(value: impl Display) -> String {
     format!("\"$(printf '{}')\"", text.bytes().map(escaped).collect::<String>())
 }
 
+/// The beginning of a text that may be long or have several lines, such as the user name of an upstream, for tables and logs.
+pub fn abbreviated(text: &str) -> String {
+    const SHOWN: usize = 64;
+    let beginning = text.chars().take(SHOWN).map(|char| if is_deceptive(char) { '?' } else { char });
+    beginning.chain(text.chars().nth(SHOWN).map(|_| '…')).collect()
+}
+
 /// The contract counts characters, as a database does, not bytes.
 fn check_length(text: &str, max: usize) -> Result<(), TextError> {
     if text.chars().nth(max).is_some() { Err(TextError::Long(max)) } else { Ok(()) }

@@ -328,6 +328,8 @@ pub struct UpstreamSettings {
     pub description: Option<String>,
     /// Credentials; `None` for anonymous access.
     pub credentials: Option<Credentials>,
+    /// A host outside its domain that gets the credentials if the registry names it as its token endpoint.
+    pub token_host: Option<Namespace>,
     /// How long a tag is fresh; zero means forever.
     pub validity: Duration,
     /// How long after its validity a tag is served while the upstream fails.
@@ -429,6 +431,7 @@ impl UpstreamSettings {
             name: name.into(),
             description: None,
             credentials: None,
+            token_host: None,
             validity: limits::TAG_VALIDITY_DEFAULT,
             stale_if_error: limits::STALE_IF_ERROR_DEFAULT,
             on_not_found: OnNotFound::default(),

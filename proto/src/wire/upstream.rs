@@ -8,6 +8,7 @@ use super::pb::meta::v1 as pb;
 use super::rule::{rules_from, rules_to};
 use crate::domain::counterpart::CounterpartExceptions;
 use crate::domain::epoch::Epoch;
+use crate::domain::namespace::Namespace;
 use crate::domain::registry::{GroupId, UpstreamId};
 use crate::domain::rule::OwnedImages;
 use crate::domain::secret::SealedSecret;
@@ -68,6 +69,7 @@ impl Record for UpstreamSettings {
             name: self.name.clone(),
             description: self.description.clone(),
             credentials: self.credentials.as_ref().map(Record::to_message),
+            token_host: self.token_host.as_ref().map(ToString::to_string),
             validity_ms: millis(self.validity),
             stale_if_error_ms: millis(self.stale_if_error),
             on_not_found: match self.on_not_found {
@@ -96,6 +98,8 @@ impl Record for UpstreamSettings {
             name: m.name,
             description: m.description,
             credentials: m.credentials.map(Credentials::from_message).transpose()?,
+            token_host: Namespace::optional(&m.token_host.unwrap_or_default())
+                .map_err(|_| DecodeError::field(NAME, "token_host"))?,
             validity: Duration::from_millis(m.validity_ms),
             stale_if_error: Duration::from_millis(m.stale_if_error_ms),
             on_not_found: match pb::OnNotFound::try_from(m.on_not_found) {

@@ -19,7 +19,7 @@ use roadstead_proto::wire::Record as _;
 use crate::access::{add_key, claim_rule, put_gitlab, put_provider, put_rule};
 use crate::world::{MANY, World, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
 
-/// Enough for one upstream of the largest size (about 234,000 bytes) per group, and three in total.
+/// Enough for one upstream of the largest size (about 263,000 bytes) per group, and three in total.
 const QUOTA: ConfigurationQuota = ConfigurationQuota { per_group: 300_000, total: 800_000 };
 
 impl World {

@@ -87,6 +87,7 @@ pub(super) fn settings(
     let signed = |seconds: u64| i64::try_from(seconds).unwrap_or(i64::MAX);
     let span = |seconds: &i64| DurationText(Duration::from_secs(seconds.unsigned_abs())).to_string();
     let description = current.common.description.clone().unwrap_or_default();
+    let token_host = current.token_host.clone().unwrap_or_default();
     FullUpstreamFields {
         common: UpstreamFields {
             description: difference.field(
@@ -130,6 +131,7 @@ pub(super) fn settings(
             desired.stands_for.as_ref(),
             String::clone,
         ),
+        token_host: difference.field("token_host", &token_host, desired.token_host.as_ref(), String::clone),
         hardened: difference.field("hardened", &current.hardened, desired.hardened.as_ref(), ToString::to_string),
         counterparts: difference
             .field("counterparts", &current.counterparts, desired.counterparts.as_ref(), |all| all.join(", ")),

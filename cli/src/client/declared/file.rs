@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use roadstead_gateway::api::{FullUpstreamFields, UpstreamFields};
 use roadstead_proto::domain::counterpart::CounterpartExceptions;
+use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::rule::OwnedImages;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::UpstreamUrl;
@@ -172,7 +173,7 @@ fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) 
         _ => match flags.read(variable) {
             Ok(Some(password)) => Password::Known(password),
             Ok(None) => Password::Unnamed,
-            Err(error @ (PasswordError::NotOneLine(_) | PasswordError::Own(_))) => {
+            Err(error @ (PasswordError::Invalid(_) | PasswordError::Own(_))) => {
                 return Err(format!("{object}: {error}"));
             }
             Err(error) => Password::Missing(error.to_string()),
@@ -192,7 +193,10 @@ fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) 
         .map_err(|error| format!("`owns` of {object}: {error}"))?;
     let counterparts = table.counterparts.as_deref().map(CounterpartExceptions::parse).transpose();
     let counterparts = counterparts.map_err(|error| format!("`counterparts` of {object}: {error}"))?;
+    let token_host = table.token_host.as_deref().map(Namespace::optional).transpose();
+    let token_host = token_host.map_err(|error| format!("`token_host` of {object} {error}"))?;
     let settings = FullUpstreamFields {
+        token_host: token_host.map(|host| host.map(|host| host.to_string()).unwrap_or_default()),
         stands_for: table.stands_for.is_some().then(|| stands_for.map(|name| name.to_string()).unwrap_or_default()),
         common: UpstreamFields { description: table.description, ..UpstreamFields::default() },
         validity_seconds: seconds("cache_validity", table.cache_validity)?,

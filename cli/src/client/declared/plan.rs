@@ -4,6 +4,7 @@
 //! one: deleting a registry deletes the upstreams that no other registry uses.
 
 use roadstead_gateway::api::{FullRegistryFields, FullUpstream, RegistryFields};
+use roadstead_proto::domain::text::abbreviated;
 
 use super::super::find::Named as _;
 use super::actual::Actual;
@@ -223,7 +224,11 @@ impl Planner<'_> {
     ) -> Result<bool, PlanError> {
         let stored = current.common.username.as_ref();
         let moved = current.common.url != desired.url;
+        let has_new_host = token_host(desired).is_some_and(|host| current.token_host.as_deref() != Some(host));
         let Some(username) = &desired.username else {
+            if has_new_host && !moved && stored.is_some() {
+                require_password(desired, object, "its token_host changes")?;
+            }
             if moved && stored.is_some() {
                 difference.add("the stored credentials are removed with the old url");
             }
@@ -239,16 +244,17 @@ impl Planner<'_> {
         let reason = match (renamed, moved) {
             (true, _) => "its user name changes",
             (false, true) => "its url changes",
+            (false, false) if has_new_host => "its token_host changes",
             (false, false) if self.permission.rotate_passwords && desired.password != Password::Unnamed => {
                 "--rotate-passwords is set"
             }
             (false, false) => return Ok(false),
         };
         require_password(desired, object, reason)?;
-        let before = stored.map_or_else(|| "none".to_owned(), |username| shown(username));
+        let before = stored.map_or_else(|| "none".to_owned(), |username| abbreviated(username));
         let sent = sent_password(desired);
         difference.add(&if renamed {
-            format!("username {before} -> {}, with its password{sent}", shown(username))
+            format!("username {before} -> {}, with its password{sent}", abbreviated(username))
         } else {
             format!("the password is sent again{sent}")
         });
@@ -331,7 +337,7 @@ impl Planner<'_> {
         let account = match desired.username.as_ref().filter(|username| !username.is_empty()) {
             Some(username) => {
                 require_password(desired, &object, "the upstream is new")?;
-                format!(", username {}, with its password{}", shown(username), sent_password(desired))
+                format!(", username {}, with its password{}", abbreviated(username), sent_password(desired))
             }
             None => String::new(),
         };
@@ -343,7 +349,12 @@ impl Planner<'_> {
 /// Where a password comes from and which address gets it, so that a reviewer of the plan sees both.
 fn sent_password(desired: &file::Upstream) -> String {
     let source = desired.password_source.as_deref().unwrap_or_default();
-    format!(" from {}, to {}", shown(source), shown(&desired.url))
+    let also = token_host(desired).map(|host| format!(" and {host}")).unwrap_or_default();
+    format!(" from {}, to {}{also}", shown(source), shown(&desired.url))
+}
+
+fn token_host(desired: &file::Upstream) -> Option<&str> {
+    desired.settings.token_host.as_deref().filter(|host| !host.is_empty())
 }
 
 fn require_password(desired: &file::Upstream, object: &str, reason: &'static str) -> Result<(), PlanError> {

@@ -158,6 +158,13 @@ fn passwords_are_sent_only_with_visible_changes() {
             Permission::default(),
             "the password is sent again from the environment variable PASSWORD, to https://other.example",
         ),
+        (
+            upstream(
+                "url = 'https://hub.example'\ntoken_host = 'Git.example'\nusername = 'me'\npassword_env = 'PASSWORD'",
+            ),
+            Permission::default(),
+            "the password is sent again from the environment variable PASSWORD, to https://hub.example and git.example",
+        ),
     ] {
         let plan = planned(&text, &actual, permission);
         let Action::UpdateUpstream { credentials_of, .. } = &plan.0[0].action else { panic!("{plan:?}") };
@@ -167,6 +174,8 @@ fn passwords_are_sent_only_with_visible_changes() {
     }
     let moved = lines(&upstream("url = 'https://other.example'"), &actual);
     assert!(moved[1].ends_with("the stored credentials are removed with the old url"), "{moved:?}");
+    let said = refused(&upstream("url = 'https://hub.example'\ntoken_host = 'git.example'"), &actual);
+    assert!(said.contains("must be sent, because its token_host changes"), "{said}");
 }
 
 #[test]

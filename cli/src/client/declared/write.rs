@@ -63,6 +63,7 @@ fn upstream(text: &mut String, upstream: &FullUpstream, group: &str) {
         line(text, "username", username);
         text.push_str("# password_env = \"…\"\n");
     }
+    line(text, "token_host", upstream.token_host.as_deref().unwrap_or_default());
     let owns = Value::Array(upstream.owns.iter().cloned().map(Value::String).collect());
     let _ = writeln!(text, "owns = {owns}");
     let _ = writeln!(text, "hardened = {}", upstream.hardened);

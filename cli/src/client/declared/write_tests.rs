@@ -134,6 +134,7 @@ on_error = \"stop\"
 on_not_found = \"stale\"
 username = \"me\"
 # password_env = \"…\"
+token_host = \"\"
 owns = []
 hardened = false
 counterparts = []

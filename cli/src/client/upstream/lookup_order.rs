@@ -4,7 +4,7 @@ use reqwest::Method;
 use roadstead_gateway::api::{
     FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry,
 };
-use roadstead_proto::domain::text::shell_word;
+use roadstead_proto::domain::text::{abbreviated, shell_word};
 use serde_json::{Value, json};
 
 use crate::client::api::{Api, Received};
@@ -99,7 +99,7 @@ pub(in crate::client) async fn in_lookup_order(api: &Api, registry: u64) -> Resu
         ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
         ("NAME", |upstream, _| cell(&upstream.common.name)),
         ("URL", |upstream, _| cell(&upstream.common.url)),
-        ("USER", |upstream, _| optional(upstream.common.username.as_ref())),
+        ("USER", |upstream, _| optional(upstream.common.username.as_deref().map(abbreviated).as_ref())),
     ];
     let path = format!("{REGISTRIES}/{registry}/upstreams");
     let upstreams: Received<Vec<UpstreamOfRegistry>> = api.get("list the registry's upstreams", &path, &[]).await?;

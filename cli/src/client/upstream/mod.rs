@@ -334,7 +334,7 @@ const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("FAILS", |upstream, _| yes_or_no(upstream.failure.is_some())),
     ("URL", |upstream, _| cell(&upstream.common.url)),
     ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
-    ("USER", |upstream, _| optional(upstream.common.username.as_ref())),
+    ("USER", |upstream, _| settings::account(upstream)),
     ("REGISTRIES", |upstream, names| {
         let name = |id| names.known_registry(id).unwrap_or_else(|| "(of another group)".to_owned());
         joined(upstream.registry_upstreams.iter().map(|one| name(one.registry_id)))

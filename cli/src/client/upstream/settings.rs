@@ -2,14 +2,15 @@
 
 use std::ffi::OsString;
 
-use roadstead_gateway::api::{ConnectionFields, FullUpstreamFields, OnError, OnNotFound, UpstreamFields};
+use roadstead_gateway::api::{ConnectionFields, FullUpstream, FullUpstreamFields, OnError, OnNotFound, UpstreamFields};
 use roadstead_proto::domain::counterpart::CounterpartException;
 use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::text::abbreviated;
 
 use crate::client::PlanError;
 use crate::client::arguments::{named, seconds};
 use crate::client::password::PasswordFlags;
-use crate::written::DurationText;
+use crate::written::{DurationText, UNKNOWN, shown};
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, clap::Args)]
@@ -47,6 +48,9 @@ pub(crate) struct Settings {
     /// The registry that this upstream is a mirror of, such as docker.io; '' removes it
     #[arg(long, value_name = "REGISTRY")]
     stands_for: Option<String>,
+    /// A host on another domain that may get the password as its token endpoint; '' removes it. A maintainer gives the password again with a new one
+    #[arg(long, value_name = "HOST")]
+    token_host: Option<String>,
     /// Whether its images count as hardened in `roadstead adoption`
     #[arg(long, value_name = "BOOL")]
     hardened: Option<bool>,
@@ -78,10 +82,17 @@ impl Settings {
             owns: is_given.then_some(owns),
             ca: self.upstream_ca.map(read_authorities).transpose()?,
             stands_for: self.stands_for,
+            token_host: self.token_host,
             hardened: self.hardened,
             counterparts: self.counterparts.map(read_counterparts).transpose()?,
         })
     }
+}
+
+/// The user name and the token host, for tables.
+pub(super) fn account(upstream: &FullUpstream) -> String {
+    let user = upstream.common.username.as_deref().map_or_else(|| UNKNOWN.to_owned(), abbreviated);
+    upstream.token_host.iter().fold(user, |user, host| format!("{user} at {}", shown(host)))
 }
 
 fn read_authorities(path: String) -> Result<String, PlanError> {

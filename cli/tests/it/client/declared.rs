@@ -1,5 +1,7 @@
 //! Tests `apply` and `export`.
 
+use roadstead_loadtest::registry::{Auth, Credentials};
+
 use super::console::{Console, said};
 
 const FILE: &str = "
@@ -172,4 +174,22 @@ async fn a_maintainer_of_another_group_gets_a_hint_to_set_the_group() {
     assert!(refused.code == Some(1) && refused.err.contains("set `group = \"a/b\"`"), "{refused:?}");
     console.world.write("ours.toml", "[[registry]]\ngroup = 'a/b'\nname = 'ci'\n");
     assert!(apply("ours.toml").out.contains("+ registry a/b/ci"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_credentials_with_line_breaks_are_applied_exported_and_shown_in_one_line() {
+    let console = Console::new().await;
+    let [username, password] = ["a\nbc", "\"\n\tx"].map(|text| text.repeat(4096));
+    console.world.upstream.set_auth(Auth::Basic(Credentials::new(&username, &password)));
+    console.world.write("key.json", &format!("{password}\n"));
+    let url = console.world.upstream.url();
+    let account = format!("username = {username:?}\npassword_file = 'key.json'\ntoken_host = 'git.example'");
+    console.world.write("roadstead.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}'\n{account}"));
+
+    for text in [apply(&console, &[]), console.does(&["upstream", "list"])] {
+        assert!(text.contains("a?bc…") && text.contains("git.example") && text.len() < 1000, "{text}");
+    }
+    console.does(&["upstream", "test", "local"]);
+    console.world.write("roadstead.toml", &console.does(&["export"]));
+    assert_eq!(apply(&console, &[]), "Nothing to do.\n");
 }

@@ -1,6 +1,6 @@
 //! What the pages tell about an upstream: its pull limit, its connection, and its failures.
 
-use roadstead_loadtest::registry::Fault;
+use roadstead_loadtest::registry::{Auth, Credentials, Fault, TokenAuth};
 
 use super::Visitor;
 use crate::process::TIMEOUT;
@@ -52,4 +52,34 @@ async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
         while !admin.send("/ui/why", &[("text", "library/demo:2")]).await.html.contains(chart) {}
     };
     tokio::time::timeout(TIMEOUT, drawn).await.expect("the chart has both requests");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typed() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let key = "{\n\"}".repeat(4096);
+    let credentials = Some(Credentials::new("me", &key));
+    let realm_host = Some("localhost".to_owned());
+    world.upstream.set_auth(Auth::Token(TokenAuth {
+        credentials,
+        realm_host,
+        anonymous: false,
+        ..TokenAuth::default()
+    }));
+    let url = world.upstream.url();
+    let save = async |token_host: &str, password: &str| {
+        let times = [("validity_seconds", "60"), ("stale_if_error_seconds", "60"), ("action", "save")];
+        let fields =
+            [("name", "local"), ("url", &url), ("username", "me"), ("password", password), ("token_host", token_host)];
+        admin.send("/ui/upstreams/1", &[&fields[..], &times[..]].concat()).await
+    };
+    let pasted = key.replace('\n', "\r\n");
+
+    let refused = save("", &pasted).await.html;
+    assert!(refused.contains("<textarea id=\"field-password\"") && refused.contains("signs in at another host"));
+    assert_eq!(save("localhost", &pasted).await.status, 303);
+    assert_eq!(save("localhost", "").await.status, 303);
+    assert!(save("other.example", "").await.html.contains("be blank"));
 }

@@ -115,6 +115,7 @@ class Additions:
         owns: Optional[Sequence[str]] = None,
         ca: Optional[str] = None,
         stands_for: Optional[str] = None,
+        token_host: Optional[str] = None,
         hardened: Optional[bool] = None,
         counterparts: Optional[Sequence[str]] = None,
     ) -> UpstreamSettings:
@@ -137,6 +138,7 @@ class Additions:
             "owns": None if owns is None else list(owns),
             "ca": ca,
             "stands_for": stands_for,
+            "token_host": token_host,
             "hardened": hardened,
             "counterparts": None if counterparts is None else list(counterparts),
         }
@@ -161,6 +163,8 @@ class Additions:
         self,
         upstream_id: int,
         *,
+        username: Optional[str] = None,
+        password: Optional[str] = None,
         validity_seconds: Optional[int] = None,
         stale_if_error_seconds: Optional[int] = None,
         on_not_found: Optional[str] = None,
@@ -169,6 +173,7 @@ class Additions:
         owns: Optional[Sequence[str]] = None,
         ca: Optional[str] = None,
         stands_for: Optional[str] = None,
+        token_host: Optional[str] = None,
         hardened: Optional[bool] = None,
         counterparts: Optional[Sequence[str]] = None,
     ) -> UpstreamSettings:
@@ -181,8 +186,12 @@ class Additions:
         has patterns of images that only this upstream is asked for. `ca` has certificate authorities (PEM) to trust for it in addition.
         `stands_for` is the registry that it is a mirror of, such as `docker.io`; an empty text removes it. `hardened` counts its
         images as hardened in the adoption report, and `counterparts` has exceptions for it, such as `golang:* = golang:1.25-dev`.
+        `token_host` is a host on another domain that may get the credentials. Unless an admin sets it, a new one removes the
+        stored credentials, so send `username` and `password` with it.
         """
         body = {
+            "username": username,
+            "password": password,
             "validity_seconds": validity_seconds,
             "stale_if_error_seconds": stale_if_error_seconds,
             "on_not_found": on_not_found,
@@ -191,6 +200,7 @@ class Additions:
             "owns": None if owns is None else list(owns),
             "ca": ca,
             "stands_for": stands_for,
+            "token_host": token_host,
             "hardened": hardened,
             "counterparts": None if counterparts is None else list(counterparts),
         }

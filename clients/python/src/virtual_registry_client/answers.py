@@ -162,6 +162,7 @@ class UpstreamSettings(UpstreamDetails):
     owns: List[str]
     ca: Optional[str]
     stands_for: Optional[str]
+    token_host: Optional[str]
     hardened: bool
     counterparts: List[str]
     failure: Optional[Dict[str, Any]]

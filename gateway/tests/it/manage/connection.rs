@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use roadstead_gateway::config::Timeouts;
 use roadstead_gateway::upstream::connection::Transport;
+use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{self, Auth, Credentials, Effect, Fault, Kind, TokenAuth};
 use roadstead_proto::domain::limits;
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 use super::{ManagementWorld, of_group, v4};
-use crate::world::{World, eventually};
+use crate::world::{World, eventually, manifest};
 
 /// An upstream that issues tokens to one account only.
 fn by_token() -> registry::Config {
@@ -142,6 +143,33 @@ async fn stored_credentials_are_only_sent_to_their_upstream() {
     reply.refused("password", "can't be blank");
     // The test changes no settings.
     assert_eq!(office.reader().get(&v4("upstreams/1")).await.body["url"], first);
+}
+
+#[tokio::test]
+async fn a_token_endpoint_on_another_domain_needs_the_setting_that_the_errors_name() {
+    let credentials = Some(Credentials::new("robot", "secret"));
+    let auth =
+        TokenAuth { credentials, anonymous: false, realm_host: Some("localhost".into()), ..TokenAuth::default() };
+    let config = registry::Config { auth: Auth::Token(auth), ..registry::Config::default() };
+    let world = World::with(vec![config], |all| all[0].credentials = Some(World::credentials("robot", "secret"))).await;
+    let office = ManagementWorld::over(world).await;
+    office.world.upstream().push("a", "1", &Image::builder(1).layers(&[100]).build());
+    let test = v4("upstreams/1/test");
+
+    let pull = office.world.get(&manifest("a", "1")).await;
+    assert!(pull.message().contains("`token_host`"), "{}", pull.message());
+    for caller in [office.reader(), office.admin()] {
+        let result = caller.post(&test, json!({})).await.body.to_string();
+        assert!(result.contains("`token_host`"), "{result}");
+    }
+    let without_password = office.maintainer().post(&test, json!({ "token_host": "localhost" })).await;
+    assert_eq!(without_password.body, failure("Error: 401 - Unauthorized"), "the stored password is not used");
+
+    let allowed = json!({ "token_host": "localhost", "username": "robot", "password": "secret" });
+    assert_eq!(office.tried(allowed.clone()).await, success());
+    assert_eq!(office.maintainer().patch("/api/v1/upstreams/1", allowed).await.body["token_host"], "localhost");
+    assert_eq!(office.world.get(&manifest("a", "1")).await.status, 200);
+    assert_eq!(office.reader().post(&test, json!({})).await.body, success());
 }
 
 /// Different errors would reveal which internal names exist.

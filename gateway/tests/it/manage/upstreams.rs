@@ -104,8 +104,8 @@ async fn invalid_upstreams_are_refused() {
     post(json!({ "password": "p" })).await.malformed(all_or_none);
     post(json!({ "username": "u", "password": "" })).await.refused("password", "can't be blank");
     post(json!({ "username": "a:b", "password": "p" })).await.refused("username", "must not contain a colon");
-    let long = "ä".repeat(511);
-    let too_long = "is too long (maximum is 510 characters)";
+    let long = "ä".repeat(8193);
+    let too_long = "is too long (maximum is 16384 bytes)";
     post(json!({ "username": &long, "password": "p" })).await.refused("username", too_long);
     post(json!({ "username": "u", "password": &long })).await.refused("password", too_long);
     post(json!({ "name": "" })).await.refused("name", "can't be blank");
@@ -118,7 +118,7 @@ async fn invalid_upstreams_are_refused() {
         assert_eq!((refused.status, refused.body["message"]["url"].is_array()), (400, true), "{url}: {refused:?}");
     }
     assert_eq!(
-        post(json!({ "username": "ä".repeat(510), "password": "p", "cache_validity_hours": 0 })).await.status,
+        post(json!({ "username": "ä".repeat(8192), "password": "p", "cache_validity_hours": 0 })).await.status,
         201
     );
     let patched = maintainer.patch(&v4("upstreams/1"), json!({ "other": 1 })).await;
@@ -388,4 +388,44 @@ async fn a_group_at_its_limit_gets_an_error_with_a_remedy() {
     );
     let without = office.maintainer().put("/api/v1/upstreams/2/rules", json!({ "rules": [] })).await;
     assert_eq!(without.status, 200, "a group without room can delete objects: {without:?}");
+}
+
+#[tokio::test]
+async fn credentials_of_16_kib_with_line_breaks_arrive_in_every_kind_of_body() {
+    let office = ManagementWorld::open().await;
+    // These characters have long escapes.
+    let [username, password] = ["\u{1}\n", "\n\u{2}"].map(|text| text.repeat(8192));
+    let fields = [("username", &username), ("password", &password)];
+    let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+    let parts =
+        fields.map(|(name, text)| format!("--x\r\nContent-Disposition: form-data; name={name}\r\n\r\n{text}\r\n"));
+    for path in [v4("upstreams/1"), "/api/v1/upstreams/1".to_owned()] {
+        for body in [
+            ("application/json", json!({ "username": username, "password": password }).to_string()),
+            ("application/x-www-form-urlencoded", form.clone()),
+            ("multipart/form-data; boundary=x", parts.concat() + "--x--\r\n"),
+        ] {
+            let kind = body.0;
+            office.maintainer().patch(&path, json!({ "username": "", "password": "" })).await;
+            assert_eq!(office.maintainer().send(reqwest::Method::PATCH, &path, Some(body)).await.status, 200, "{kind}");
+            assert!(office.stored(1).await == pair(&username, &password), "{kind}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_new_token_host_of_a_maintainer_removes_the_stored_credentials() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/upstreams/1";
+    for (caller, fields, expected) in [
+        (office.maintainer(), json!({ "token_host": "a.example", "username": "u", "password": "p" }), pair("u", "p")),
+        (office.maintainer(), json!({ "token_host": "A.example" }), pair("u", "p")),
+        (office.maintainer(), json!({ "token_host": "" }), pair("u", "p")),
+        (office.admin(), json!({ "token_host": "b.example" }), pair("u", "p")),
+        (office.maintainer(), json!({ "token_host": "c.example", "username": "u" }), None),
+    ] {
+        assert_eq!(caller.patch(path, fields.clone()).await.status, 200);
+        assert_eq!(office.stored(1).await, expected, "{fields}");
+    }
+    assert_eq!(office.maintainer().patch(path, json!({ "token_host": "https://a.example" })).await.status, 400);
 }

@@ -43,9 +43,9 @@ impl Form {
         self.field(Control::Input("number"), name, label)
     }
 
-    /// Has a value only when the form that was just sent is shown again.
-    pub fn password<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
-        self.field(Control::Input("password"), name, label)
+    /// A user name, or with the name `password` a masked text. Unlike an `<input>`, it keeps the line breaks of a pasted key.
+    pub fn credential<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        self.field(Control::Credential, name, label)
     }
 
     pub fn lines<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
@@ -94,6 +94,7 @@ fn texts(options: &[(impl ToString, impl ToString)]) -> Vec<(String, String)> {
 
 enum Control {
     Input(&'static str),
+    Credential,
     Lines,
     Checkbox,
     Select(Vec<(String, String)>),

@@ -49,12 +49,11 @@ pub fn largest_upstream(host: &str) -> UpstreamSettings {
         instead: note(),
         reason: note(),
     };
-    let password =
-        SealedSecret { key_id: [1; 8], nonce: [1; 12], ciphertext: vec![1; 4 * limits::CREDENTIAL_MAX + 16] };
+    let password = SealedSecret { key_id: [1; 8], nonce: [1; 12], ciphertext: vec![1; limits::CREDENTIAL_MAX + 16] };
     UpstreamSettings {
         description: Some(text(limits::DESCRIPTION_MAX)),
         credentials: Some(Credentials {
-            username: text(limits::CREDENTIAL_MAX),
+            username: text(limits::CREDENTIAL_MAX / 4),
             password,
             id: CredentialId::default(),
             former_ids: vec![],

@@ -156,6 +156,8 @@ pub struct UpstreamSettings {
     pub hardened: bool,
     #[prost(string, repeated, tag = "14")]
     pub counterparts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "15")]
+    pub token_host: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Upstream {

@@ -140,6 +140,7 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
             ca: next.then(|| "pem".into()),
             stands_for: gone.then(|| "quay.io".parse().expect("a host")),
             approved: ApprovedSettings { stands_for: gone, hardened: next },
+            token_host: next.then(|| "git.example:8443".parse().expect("a host")),
             hardened: next,
             counterparts: CounterpartExceptions::parse(&["a:* = b:1", "c = none"][..2 * usize::from(gone)])
                 .expect("exceptions"),

@@ -20,7 +20,7 @@ use super::super::values::{Object, Values, field};
 
 const ALL: &str = "/api/v1/upstreams";
 /// A change of one of these attributes sends the password.
-const BOUND_TO_PASSWORD: [&str; 3] = ["url", "username", "password_wo_version"];
+const BOUND_TO_PASSWORD: [&str; 4] = ["url", "token_host", "username", "password_wo_version"];
 
 pub(super) struct Upstream;
 
@@ -54,8 +54,9 @@ fn attributes() -> Vec<Attribute> {
         Attribute::required("url", Type::Text, "The address of the registry. A change empties the cache of the upstream.").parser(|url| Ok(parse::<UpstreamUrl>(url)?.as_str().into())),
         Attribute::optional("description", Type::Text, "Free text.").parser(empty_as_null),
         Attribute::optional("username", Type::Text, "The user name for the registry. Default: no credentials.").parser(empty_as_null),
-        Attribute::write_only("password_wo", "The password of `username`. It is sent for a new upstream, and when `url`, `username` or `password_wo_version` changes."),
+        Attribute::write_only("password_wo", "The password of `username`. It is sent for a new upstream, and when `url`, `token_host`, `username` or `password_wo_version` changes."),
         Attribute::optional("password_wo_version", Type::Number, "Change this number to send a new password."),
+        Attribute::optional("token_host", Type::Text, "A host on another domain that may get the credentials as its token endpoint.").parser(parse_host),
         Attribute::optional("validity_seconds", Type::Number, "Seconds that a tag stays fresh. 0 means forever.").default(TAG_VALIDITY_DEFAULT.as_secs()),
         Attribute::optional("stale_if_error_seconds", Type::Number, "Further seconds that a tag is served if the upstream fails.").default(STALE_IF_ERROR_DEFAULT.as_secs()),
         Attribute::optional("on_not_found", Type::one_of(OnNotFound::ALL, OnNotFound::name), "Whether a cached tag is served for another day after the upstream answers 404.").default(OnNotFound::default().name()),
@@ -73,6 +74,11 @@ fn attributes() -> Vec<Attribute> {
 fn parse_registry(name: &Value) -> Result<Value, String> {
     let name = name.as_str().filter(|name| !name.is_empty()).map(Namespace::host).transpose();
     Ok(name.map_err(|error| error.to_string())?.map(|name| name.to_string()).into())
+}
+
+fn parse_host(host: &Value) -> Result<Value, String> {
+    let host = Namespace::optional(host.as_str().unwrap_or_default()).map_err(|error| error.to_string())?;
+    Ok(host.map(|host| host.to_string()).into())
 }
 
 fn parse_authorities(pem: &Value) -> Result<Value, String> {
@@ -111,7 +117,7 @@ fn fields(prior: Option<&Object>, settings: &Object) -> Object {
     let mut fields = settings.clone();
     let password = fields.remove("password_wo").unwrap_or_default();
     fields.remove("password_wo_version");
-    for name in ["description", "stands_for", "ca"].into_iter().filter(|name| settings[*name].is_null()) {
+    for name in ["description", "stands_for", "token_host", "ca"].into_iter().filter(|name| settings[*name].is_null()) {
         fields.insert(name.to_owned(), "".into());
     }
     if sends_password(prior, settings) {
@@ -119,6 +125,7 @@ fn fields(prior: Option<&Object>, settings: &Object) -> Object {
     } else if has_username(settings) {
         // If one of them was changed by hand after the plan, sending it would remove the password or give it to another user.
         fields.remove("url");
+        fields.remove("token_host");
         fields.remove("username");
     } else {
         fields.extend(["username", "password"].map(|name| (name.to_owned(), "".into())));
@@ -149,8 +156,7 @@ impl Resource for Upstream {
             return Err(Failure::invalid("password_wo", "needs a username"));
         }
         if !config.has("password_wo") && sends_password(prior, &planned.known) {
-            let reason =
-                "is missing: it is sent for a new upstream, and when url, username or password_wo_version changes";
+            let reason = "is missing: it is sent for a new upstream, and when url, token_host, username or password_wo_version changes";
             return Err(Failure::invalid("password_wo", reason));
         }
         Ok(())

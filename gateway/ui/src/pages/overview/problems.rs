@@ -69,7 +69,9 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
         None => format!("The last request to “{name}” failed at {}", visit.clock.text(&failure.at)),
     };
     let cause = match &upstream.common.username {
-        Some(user) if failure.refuses_credentials => format!("It refuses the user “{user}”."),
+        Some(user) if failure.refuses_credentials => {
+            format!("It refuses the user “{}”.", crate::format::abbreviated(user))
+        }
         _ => sentence(&failure.cause),
     };
     Problem {

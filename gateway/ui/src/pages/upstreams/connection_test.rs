@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::response::{Html, IntoResponse as _};
 use http::{Method, StatusCode};
-use roadstead_gateway::api::{ConnectionFields, ConnectionTest};
+use roadstead_gateway::api::{ConnectionFields, ConnectionTest, ConnectionTestFields};
 
 use crate::components::{Form, Prose, Sign};
 use crate::error::{PageError, Result};
@@ -21,6 +21,8 @@ const CONNECT: usize = 0;
 const CERTIFICATE: usize = 1;
 const REGISTRY: usize = 2;
 const SIGN_IN: usize = 3;
+/// The API names this setting if it has withheld the password.
+const TOKEN_HOST: &str = "`token_host`";
 
 #[derive(Default, Template)]
 #[template(path = "upstreams/connection_test.html")]
@@ -48,7 +50,9 @@ struct TestUpdate<'a> {
 
 impl TestResult {
     pub async fn run(visit: &Visit, path: &str, connection: &ConnectionFields) -> Result<Self> {
-        let error = match visit.api.send::<ConnectionTest>(Method::POST, path, connection).await {
+        let token_host = Some(visit.form.text("token_host").to_owned());
+        let fields = ConnectionTestFields { connection: connection.clone(), token_host };
+        let error = match visit.api.send::<ConnectionTest>(Method::POST, path, &fields).await {
             Ok(test) => test.result.map(|text| text.trim_start_matches("Error: ").to_owned()),
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),
         };
@@ -69,8 +73,13 @@ impl TestResult {
 
     /// The form as it was tested, with the field that is at fault.
     pub fn form(&self, values: &Fields) -> Form {
-        let refused = (self.passed == Some(SIGN_IN))
-            .then(|| PageError::field("password", "the upstream refuses this user name or password"));
+        let refused = match self.passed {
+            _ if self.error.contains(TOKEN_HOST) => {
+                Some(PageError::field("token_host", "the upstream signs in at another host"))
+            }
+            Some(SIGN_IN) => Some(PageError::field("password", "the upstream refuses this user name or password")),
+            _ => None,
+        };
         Form { values: values.clone(), error: self.refusal.clone().or(refused) }
     }
 
@@ -111,6 +120,7 @@ fn steps_before(error: &str) -> usize {
         Some(401 | 403) => SIGN_IN,
         Some(_) => REGISTRY,
         None if error.contains("invalid peer certificate") => CERTIFICATE,
+        None if error.contains(TOKEN_HOST) => SIGN_IN,
         None => CONNECT,
     }
 }

@@ -19,7 +19,8 @@ pub const ON_NOT_FOUND: &[(&str, &str)] = &[
 ];
 
 /// The fields that are folded away.
-pub const MORE_SETTINGS: &[&str] = &["description", "stale_if_error_seconds", "stands_for", "ca", "counterparts"];
+pub const MORE_SETTINGS: &[&str] =
+    &["description", "stale_if_error_seconds", "stands_for", "token_host", "ca", "counterparts"];
 
 pub fn defaults() -> Fields {
     Fields::default()
@@ -40,6 +41,7 @@ pub fn values(upstream: &FullUpstream) -> Fields {
         .with("on_error", upstream.on_error)
         .with("on_not_found", upstream.on_not_found)
         .with("stands_for", text(&upstream.stands_for))
+        .with("token_host", text(&upstream.token_host))
         .with("ca", text(&upstream.ca))
         .with("hardened", upstream.hardened)
         .with("counterparts", upstream.counterparts.join("\n"))
@@ -47,7 +49,7 @@ pub fn values(upstream: &FullUpstream) -> Fields {
 
 pub fn password_hint(is_stored: bool) -> &'static str {
     if is_stored {
-        "Empty: the stored one stays, unless the address changes."
+        "Empty: the stored one stays, unless the address or the token host changes."
     } else {
         "Stored encrypted and never shown again."
     }
@@ -69,10 +71,13 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
         url if url.is_empty() || url.contains("://") => url.to_owned(),
         host => format!("https://{host}"),
     };
+    let token_host = form.optional("token_host");
+    let has_moved = stored
+        .is_none_or(|stored| stored.common.url != url || (token_host.is_some() && token_host != stored.token_host));
     // A typed password is sent with the address of its form, because the stored address may change meanwhile.
-    let url = Some(url).filter(|url| form.has("password") || stored.is_none_or(|stored| stored.common.url != *url));
+    let url = Some(url).filter(|_| form.has("password") || has_moved);
     let username = form.optional("username");
-    let stored_username = stored.and_then(|stored| stored.common.username.clone());
+    let stored_username = stored.and_then(|stored| Some(stored.common.username.as_ref()?.trim().replace("\r\n", "\n")));
     // Stored credentials are not sent to a new address, so both parts are needed then.
     let keeps_password = !form.has("password") && url.is_none() && username.is_some() && stored_username.is_some();
     if !form.has("password") && url.is_none() && username == stored_username {
@@ -99,6 +104,7 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<FullUpstre
         rules: None,
         owns: Some(form.words("owns")),
         ca: text("ca"),
+        token_host: text("token_host"),
         // Only changes are sent, because an admin who sends these approves them for other groups.
         stands_for: text("stands_for")
             .filter(|_| stored.is_none_or(|old| old.stands_for != form.optional("stands_for"))),
