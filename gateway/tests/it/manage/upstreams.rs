@@ -352,7 +352,8 @@ async fn address_and_rules_are_changed_in_one_step() {
     let changed = office.maintainer().patch(&one, moved("secret/**")).await;
     assert_eq!((changed.status, &changed.body["rules"][0]["image"]), (200, &json!("secret/**")), "{changed:?}");
     let moved_at = office.row(id).await.epoch;
-    assert_eq!(moved_at, office.world.configuration().await.revision.into(), "nothing is changed after it has moved");
+    let routing = office.world.configuration().await.registries[0].routing;
+    assert_eq!(moved_at, routing.into(), "the rules are not changed after it has moved");
     for (name, value) in [("url", "http://127.0.0.1:2"), ("name", "b"), ("description", "d"), ("on_error", "next")] {
         assert_eq!(changed.body[name], value, "{name}");
     }
