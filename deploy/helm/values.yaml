@@ -32,7 +32,7 @@ filesSecret: ""
 # Annotations of the gateways' ServiceAccount, for access to the bucket without a key: `eks.amazonaws.com/role-arn` and the like.
 serviceAccountAnnotations: {}
 
-# Secret with the keys `secret-key` (64 hexadecimal digits), `admin-token` and `metrics-token`. By default the chart generates one and keeps it.
+# Secret with the keys `secret-key`, `admin-token` and `metrics-token` (each 64 random hexadecimal digits). By default the chart generates one and keeps it.
 existingSecret: ""
 
 # Whether cert-manager issues and renews the certificates with which nodes and gateways authenticate to each other. Otherwise the chart

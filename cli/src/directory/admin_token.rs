@@ -8,7 +8,7 @@ use roadstead_proto::domain::principal::TOKEN_PREFIX;
 use roadstead_proto::domain::secret::Secret;
 
 use super::private_file;
-use crate::settings::is_admin_token;
+use crate::settings::is_token;
 
 #[derive(Debug)]
 pub(crate) struct AdminToken {
@@ -54,7 +54,7 @@ pub(crate) fn obtain(path: &Path, environment: Option<&Secret>) -> Result<AdminT
     }
     let failed = |source| AdminTokenError::File { path: path.to_owned(), source };
     if let Some(file) = private_file::read_own(path).map_err(failed)? {
-        if !is_admin_token(&file.content) {
+        if !is_token(&file.content) {
             return Err(AdminTokenError::NoToken { path: path.to_owned() });
         }
         let warning = file.open_to_others.then(|| private_file::close(path));

@@ -7,7 +7,7 @@ use roadstead_gateway::seal::{Keyring, SealError};
 use roadstead_proto::domain::secret::Secret;
 
 use crate::directory::{AdminTokenError, AdminTokenSource, private_file};
-use crate::settings::{SECRET_KEY_VARIABLE, is_admin_token};
+use crate::settings::{SECRET_KEY_VARIABLE, is_token};
 
 #[derive(Debug)]
 pub(crate) struct SharedKey {
@@ -66,7 +66,7 @@ pub(crate) fn admin_token(
     let Some(path) = file else { return Ok(None) };
     let path = path.to_owned();
     match private_file::read(&path) {
-        Ok(Some(secret)) if is_admin_token(&secret.content) => Ok(Some((secret.content, AdminTokenSource::File(path)))),
+        Ok(Some(secret)) if is_token(&secret.content) => Ok(Some((secret.content, AdminTokenSource::File(path)))),
         Ok(Some(_)) => Err(AdminTokenError::NoToken { path }),
         Ok(None) => Err(AdminTokenError::File { path, source: std::io::ErrorKind::NotFound.into() }),
         Err(source) => Err(AdminTokenError::File { path, source }),

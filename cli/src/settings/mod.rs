@@ -35,7 +35,7 @@ pub(crate) use layers::merged;
 pub(crate) use layers::{FileError, Overrides, without_empty_variables, write_options};
 pub(crate) use options::PullOptions;
 pub(crate) use pulls::{
-    ADMIN_TOKEN_VARIABLE, MetricsTokenError, RoleDefaults, SECRET_KEY_VARIABLE, Settings, SettingsError,
-    is_admin_token, is_token, metrics_token, read_transport, resolve,
+    ADMIN_TOKEN_VARIABLE, MetricsTokenError, RANDOM_TOKEN, RoleDefaults, SECRET_KEY_VARIABLE, Settings, SettingsError,
+    is_random_token, is_token, metrics_token, read_transport, resolve,
 };
 pub(crate) use secret_reference::Variable;

@@ -1,6 +1,5 @@
 //! Validates the options of a process that serves pulls, before anything is bound or written.
 
-use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
@@ -17,6 +16,7 @@ use roadstead_gateway::upstream::network::NetworkPolicy;
 use roadstead_gateway::upstream::proxy::{Proxies, ProxyError};
 use roadstead_proto::domain::identity::{WebUrl, WebUrlError};
 use roadstead_proto::domain::limits;
+use roadstead_proto::domain::principal::TOKEN_PREFIX;
 use roadstead_proto::domain::registry::RegistryId;
 use roadstead_proto::domain::secret::Secret;
 
@@ -37,10 +37,8 @@ const PREFETCH_MAX: usize = limits::PREFETCH_BUSY;
 pub(crate) const ADMIN_TOKEN_VARIABLE: &str = "ROADSTEAD_ADMIN_TOKEN";
 pub(crate) const SECRET_KEY_VARIABLE: &str = "ROADSTEAD_SECRET_KEY";
 
-/// Tokens are stored as a plain hash, which is safe for long random ones only.
-const TOKEN_LENGTH_MIN: usize = 20;
-/// Minimum number of different characters: twenty times the same one is no secret.
-const TOKEN_CHARACTERS_MIN: usize = 4;
+/// What [`is_random_token`] accepts, for messages.
+pub(crate) const RANDOM_TOKEN: &str = "32 or more random hexadecimal digits (openssl rand -hex 32)";
 /// Longer than any token. Prevents using a file as a token by accident.
 const TOKEN_LENGTH_MAX: usize = 512;
 
@@ -111,8 +109,7 @@ pub(crate) enum SettingsError {
     #[error(transparent)]
     MetricsToken(#[from] MetricsTokenError),
     #[error(
-        "{ADMIN_TOKEN_VARIABLE} must have {TOKEN_LENGTH_MIN} to {TOKEN_LENGTH_MAX} printable ASCII characters without spaces, at least \
-         {TOKEN_CHARACTERS_MIN} of them different; set it to a long random text, or unset it to use a generated token"
+        "{ADMIN_TOKEN_VARIABLE} does not contain a token; set it to {RANDOM_TOKEN}, or unset it to use a generated token"
     )]
     AdminToken,
     #[error("{SECRET_KEY_VARIABLE} cannot be used: {0}; set it to such a key, or unset it to use a generated one")]
@@ -123,7 +120,7 @@ pub(crate) enum SettingsError {
 pub(crate) enum MetricsTokenError {
     #[error("cannot read --metrics-token-file from {}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    #[error("--metrics-token-file, {}, does not contain a token, which is one word of ASCII characters", .0.display())]
+    #[error("--metrics-token-file, {}, does not contain a random token: write {RANDOM_TOKEN} into it", .0.display())]
     NoToken(PathBuf),
 }
 
@@ -228,7 +225,7 @@ fn read_certificates(path: PathBuf) -> Result<Certificates, SettingsError> {
 }
 
 fn admin_token(text: OsString) -> Result<Secret, SettingsError> {
-    text.into_string().ok().map(Secret::new).filter(is_admin_token).ok_or(SettingsError::AdminToken)
+    text.into_string().ok().map(Secret::new).filter(is_token).ok_or(SettingsError::AdminToken)
 }
 
 /// Whether a text can be sent as a token.
@@ -237,10 +234,14 @@ pub(crate) fn is_token(token: &Secret) -> bool {
     (1..=TOKEN_LENGTH_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// Whether a text may be the admin token: it must be too long and too varied to be guessed.
-pub(crate) fn is_admin_token(token: &Secret) -> bool {
-    let characters: HashSet<char> = token.expose().chars().collect();
-    is_token(token) && token.expose().len() >= TOKEN_LENGTH_MIN && characters.len() >= TOKEN_CHARACTERS_MIN
+/// Whether a token has the form of a generated one, with 128 bits or more. Attempts to sign in are not limited, so a password
+/// that a person made up could be guessed.
+pub(crate) fn is_random_token(token: &Secret) -> bool {
+    let text = token.expose();
+    match text.strip_prefix(TOKEN_PREFIX) {
+        Some(rest) => rest.bytes().rev().take_while(u8::is_ascii_alphanumeric).count() >= 26,
+        None => text.len() >= 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()),
+    }
 }
 
 /// Reads the token that `/metrics` requires.
@@ -249,7 +250,11 @@ pub(crate) fn metrics_token(path: Option<&Path>) -> Result<Option<Secret>, Metri
     let read = std::fs::read_to_string(path);
     let text = read.map_err(|source| MetricsTokenError::Read { path: path.to_owned(), source })?;
     let token = Secret::new(text.trim());
-    if is_token(&token) { Ok(Some(token)) } else { Err(MetricsTokenError::NoToken(path.to_owned())) }
+    if is_token(&token) && is_random_token(&token) {
+        Ok(Some(token))
+    } else {
+        Err(MetricsTokenError::NoToken(path.to_owned()))
+    }
 }
 
 fn secret_key(text: OsString) -> Result<Secret, SettingsError> {

@@ -87,7 +87,7 @@ fn invalid_settings_are_refused_with_a_reason() {
 fn no_upstream_gets_a_secret_of_the_same_configuration() {
     let directory = tempfile::tempdir().unwrap();
     for name in ["metrics", "bucket", "password"] {
-        std::fs::write(directory.path().join(name), format!("secret-of-{name}\n")).unwrap();
+        std::fs::write(directory.path().join(name), format!("rst_{name}0123456789abcdef0123456789\n")).unwrap();
     }
     let with_password = |name: &str| {
         let path = |name: &str| directory.path().join(name).display().to_string();
@@ -117,7 +117,6 @@ fn secrets_of_the_environment_are_validated_and_never_shown() {
     // An empty secret is refused, because a generated one would hide that it got lost.
     for (name, value) in [
         (ADMIN_TOKEN_VARIABLE, ""),
-        (ADMIN_TOKEN_VARIABLE, "hunter2"),
         (ADMIN_TOKEN_VARIABLE, "hunter2 with a space in it"),
         (SECRET_KEY_VARIABLE, ""),
         (SECRET_KEY_VARIABLE, "hunter2"),

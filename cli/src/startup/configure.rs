@@ -13,8 +13,8 @@ use roadstead_proto::domain::upstream::Upstream;
 use roadstead_proto::meta::{MetaError, MetaStore};
 
 use super::first_start;
-use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
+use crate::settings::{RANDOM_TOKEN, Settings, is_random_token};
 use crate::written::ProtectedImages;
 
 /// The stored configuration.
@@ -89,6 +89,12 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
 /// Stores the admin token of this process. It replaces the stored one for good, with everything that was issued for that. Returns
 /// a warning if the token is refused; the stored one then stays.
 pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Result<Option<String>, ConfigureError> {
+    if !is_random_token(token) {
+        let warning =
+            format!("the admin token of this process could be guessed, and is not accepted: set it to {RANDOM_TOKEN}");
+        tracing::warn!("{warning}");
+        return Ok(Some(warning));
+    }
     let reason = match meta.propose(Command::SetAdminToken(TokenHash::of(token.expose()))).await {
         Ok(_) => return Ok(None),
         Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is not accepted",

@@ -93,7 +93,7 @@ impl Member {
 /// The key that encrypts the passwords of upstreams. The trials use none.
 const SECRET_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 /// The admin token that the trials pull with. Other tokens would have to be created first.
-const TOKEN: &str = "rst_the_admin_token_of_the_cluster_trials";
+const TOKEN: &str = "rst_0123456789abcdef0123456789abcdef";
 
 #[derive(Debug)]
 pub(crate) struct World {

@@ -76,13 +76,13 @@ async fn the_health_check_needs_no_token_and_the_metrics_do() {
     let authority = Authority::new("authority");
     world.client = client(&authority);
     write(&world, &authority.server(&[]).unwrap());
-    world.write("token", "a-token-for-prometheus\n");
+    world.write("token", "0123456789abcdef0123456789abcdef\n");
     let roadstead = Roadstead::start(world.serve(&[&TLS[..], &["--metrics-token-file", "token"]].concat()));
 
     let metrics = || world.client.get(format!("{}/metrics", roadstead.admin_url));
     assert_eq!(metrics().send().await.unwrap().status(), 401);
     assert_eq!(metrics().bearer_auth("another").send().await.unwrap().status(), 401);
-    assert_eq!(metrics().bearer_auth("a-token-for-prometheus").send().await.unwrap().status(), 200);
+    assert_eq!(metrics().bearer_auth("0123456789abcdef0123456789abcdef").send().await.unwrap().status(), 200);
 
     let address = roadstead.admin_url.strip_prefix("https://").unwrap().to_owned();
     let healthcheck = || {
@@ -102,12 +102,14 @@ async fn incomplete_tls_settings_are_refused() {
     let world = World::new().await;
     write(&world, &Authority::new("a").server(&[]).unwrap());
     world.write("other.key", &Authority::new("a").client("b").key);
+    world.write("chosen", "a-token-for-prometheus\n");
     for (args, part) in [
         (&["--tls-certificate", "tls.pem"][..], "--tls-key is missing"),
         (&["--tls-key", "tls.key"], "--tls-certificate is missing"),
         (&["--tls-certificate", "tls.key", "--tls-key", "tls.key"], "has no readable PEM certificate"),
         (&["--tls-certificate", "tls.pem", "--tls-key", "other.key"], "cannot be used with its key"),
         (&["--metrics-token-file", "missing"], "cannot read --metrics-token-file"),
+        (&["--metrics-token-file", "chosen"], "does not contain a random token"),
     ] {
         let (code, said) = refused(world.serve(args));
         assert_eq!(code, Some(64), "{args:?}: {said}");

@@ -65,7 +65,7 @@ async fn upstreams_that_differ_from_the_stored_ones_cause_a_warning() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_admin_token_replaces_the_stored_one_for_good() {
     let world = World::new().await;
-    let given = "rst_a_token_of_the_operators_own_making";
+    let given = "rst_0123456789abcdef0123456789abcdef";
     let serve = |token: Option<&str>| {
         let mut command = world.serve(&["--upstream", &world.upstream_arg()]);
         if let Some(token) = token {
@@ -118,4 +118,22 @@ async fn it_starts_again_after_the_last_registry_was_deleted() {
     let again = Roadstead::spawn(world.serve(&["--upstream", &world.upstream_arg()]));
     again.printed_line("  roadstead registry create NAME --url http://127.0.0.1:");
     again.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_token_that_a_person_made_up_is_not_accepted() {
+    let world = World::new().await;
+    for token in [
+        "company-images-2026-admin",
+        "CompanyImagesAdministrator2026Production",
+        "rst_the_admin_token_of_the_company_2026",
+    ] {
+        let mut command = world.serve(&["--upstream", &world.upstream_arg()]);
+        command.env("ROADSTEAD_ADMIN_TOKEN", token);
+        let roadstead = Roadstead::start(command);
+        let request = world.client.get(format!("{}/api/v1/whoami", roadstead.url)).bearer_auth(token);
+        assert_eq!(request.send().await.unwrap().status(), 401);
+        assert!(roadstead.printed_line("Warning: ").contains("openssl rand -hex 32"));
+        roadstead.stop();
+    }
 }

@@ -11,6 +11,6 @@ metadata:
     helm.sh/resource-policy: keep
 data:
   secret-key: {{ index $existing "secret-key" | default (randAlphaNum 64 | sha256sum | b64enc) }}
-  admin-token: {{ index $existing "admin-token" | default (randAlphaNum 40 | b64enc) }}
-  metrics-token: {{ index $existing "metrics-token" | default (randAlphaNum 40 | b64enc) }}
+  admin-token: {{ index $existing "admin-token" | default (randAlphaNum 64 | sha256sum | b64enc) }}
+  metrics-token: {{ index $existing "metrics-token" | default (randAlphaNum 64 | sha256sum | b64enc) }}
 {{- end }}
