@@ -3,7 +3,7 @@
 //! A story is sent at once, so that every gateway finds it when the client has printed its error. While the metadata takes no
 //! writes, only this gateway has it.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ const BATCH_MAX: usize = 50;
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
 /// The pause after a write has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// Most stories that wait. The oldest ones are dropped.
+/// Most stories that wait. The oldest ones are dropped, first those of clients without a token.
 const UNSENT_MAX: usize = 1000;
 /// Most stories of one client, group and cause in a minute.
 const STORIES_OF_A_CLIENT_MAX: u32 = 120;
@@ -57,10 +57,11 @@ pub struct StoryLog {
 
 #[derive(Debug, Default)]
 struct UnsentStories {
-    /// Each with its number. A story stays here until the metadata has confirmed it.
-    stories: VecDeque<(u64, Story)>,
+    /// In the order in which they are sent: by whether the client has no token, and by number. A story stays here until the
+    /// metadata has confirmed it.
+    stories: BTreeMap<(bool, u64), Story>,
     last_number: u64,
-    counts: HashMap<(ClientNetwork, Option<GroupId>, Cause), u32>,
+    counts: HashMap<(ClientNetwork, bool, Option<GroupId>, Cause), u32>,
     counted_since: Option<Monotonic>,
 }
 
@@ -71,14 +72,15 @@ impl UnsentStories {
             self.counts.clear();
             self.counted_since = Some(now);
         }
-        let count = self.counts.entry((story.client.into(), story.group, story.cause)).or_default();
+        let count = self.counts.entry((story.client.into(), story.has_token(), story.group, story.cause)).or_default();
         if *count == STORIES_OF_A_CLIENT_MAX {
             return true;
         }
         *count += 1;
         self.last_number += 1;
-        self.stories.push_back((self.last_number, story));
-        self.stories.len() > UNSENT_MAX && self.stories.pop_front().is_some()
+        self.stories.insert((!story.has_token(), self.last_number), story);
+        let oldest = self.stories.range((true, 0)..).chain(&self.stories).next().map(|(key, _)| *key);
+        self.stories.len() > UNSENT_MAX && oldest.and_then(|key| self.stories.remove(&key)).is_some()
     }
 }
 
@@ -144,7 +146,7 @@ impl StoryLog {
     /// Searches the stories of all gateways. Also returns whether the result is complete: without a quorum, the newest stories of
     /// other gateways are missing.
     pub async fn search(&self, query: &StoryQuery) -> (FoundStories, bool) {
-        let unsent: Vec<Story> = self.unsent().stories.iter().map(|(_, story)| story.clone()).collect();
+        let unsent: Vec<Story> = self.unsent().stories.values().cloned().collect();
         let current = self.meta.stories(query, Consistency::Linearizable).await;
         let is_complete = current.is_ok();
         let mut found = match current {
@@ -160,12 +162,15 @@ impl StoryLog {
         (found, is_complete)
     }
 
-    /// Sends the oldest stories. Returns whether there were any.
+    /// Sends the next stories. Returns whether there were any.
     async fn send(&self) -> Result<bool, MetaError> {
-        let (numbers, stories): (Vec<u64>, Vec<Story>) = self.unsent().stories.iter().take(BATCH_MAX).cloned().unzip();
-        let Some(last) = numbers.last() else { return Ok(false) };
+        let (keys, stories): (Vec<_>, Vec<_>) =
+            self.unsent().stories.iter().take(BATCH_MAX).map(|(key, story)| (*key, story.clone())).unzip();
+        if keys.is_empty() {
+            return Ok(false);
+        }
         self.meta.propose(Command::RecordStories(stories)).await?;
-        self.unsent().stories.retain(|(number, _)| number > last);
+        self.unsent().stories.retain(|key, _| !keys.contains(key));
         Ok(true)
     }
 
@@ -215,7 +220,17 @@ mod tests {
     fn without_the_metadata_the_newest_stories_wait() {
         let mut unsent = UnsentStories::default();
         let dropped = (0..30_000).filter(|number| unsent.add(of_client(*number), Monotonic(0))).count();
-        assert_eq!((dropped, &*unsent.stories[0].1.request_id), (30_000 - UNSENT_MAX, "29000"));
+        assert_eq!((dropped, &*unsent.stories.values().next().unwrap().request_id), (30_000 - UNSENT_MAX, "29000"));
         assert!(unsent.counts.len() <= CLIENTS_MAX);
+    }
+
+    #[test]
+    fn clients_without_a_token_neither_displace_nor_delay_the_story_of_one_with_a_token() {
+        let mut unsent = UnsentStories::default();
+        for number in (0..2000).chain([1; 200]) {
+            unsent.add(Story { account: String::new(), ..of_client(number) }, Monotonic(0));
+        }
+        unsent.add(of_client(1), Monotonic(0));
+        assert!(unsent.stories.values().next().unwrap().has_token());
     }
 }

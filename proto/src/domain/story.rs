@@ -12,7 +12,8 @@ use super::time::Timestamp;
 
 /// How long a story is kept, unless newer ones need its space.
 pub const STORY_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The space of all stories in the metadata: about 12,000 of them. A search reads them all, and decodes few.
+/// The space of the stories of clients with a token: about 12,000 of them. The stories of other clients have as much again. A
+/// search reads them all, and decodes few.
 pub const STORIES_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Most stories in the response to a search.
 pub const STORIES_FOUND_MAX: usize = 100;
@@ -148,6 +149,18 @@ pub struct Story {
     pub trace_id: Option<u128>,
 }
 
+impl Story {
+    /// Whether the client has shown a valid token.
+    pub fn has_token(&self) -> bool {
+        !["", ANONYMOUS].contains(&self.account.as_str())
+    }
+
+    /// Whether the client has no right to the registry. Any client can cause such a story, for any image.
+    fn is_unauthorized(&self) -> bool {
+        self.account.is_empty() || (!self.has_token() && self.cause == Cause::SignIn)
+    }
+}
+
 /// The space that stories of one group, cause and outcome take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StorySpace {
@@ -182,7 +195,8 @@ pub struct CauseCount {
 /// The result of a [`StoryQuery`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FoundStories {
-    /// Those with a request id of the clues if there are any, else those that agree with the other clues. Newest first.
+    /// Those with a request id of the clues if there are any, else those that agree with the other clues. Recent ones of
+    /// clients with a token come first, and those of clients without a right to the registry last; otherwise the newest.
     pub stories: Vec<Story>,
     /// The failed requests within [`CAUSES_COUNTED_FOR`], whatever the clues are.
     pub causes: BTreeMap<Cause, CauseCount>,
@@ -205,12 +219,11 @@ impl FoundStories {
         if self.stories.iter().any(|story| clues.singles_out(story)) {
             self.stories.retain(|story| clues.names(story));
             // Clients can choose their request ids. One without a token must not hide the story of another.
-            let has_token = |story: &Story| !["", ANONYMOUS].contains(&story.account.as_str());
-            let with_token = self.stories.iter().filter(|story| has_token(story));
+            let with_token = self.stories.iter().filter(|story| story.has_token());
             let ids: HashSet<String> = with_token.map(|story| story.request_id.clone()).collect();
-            self.stories.retain(|story| has_token(story) || !ids.contains(&story.request_id));
+            self.stories.retain(|story| story.has_token() || !ids.contains(&story.request_id));
         }
-        self.stories.sort_by_key(|story| Reverse(story.at));
+        self.stories.sort_by_key(|story| query.order(story));
         // A gateway may still have a story that the metadata has just stored.
         self.stories.dedup_by(|one, other| (one.at, &one.request_id) == (other.at, &other.request_id));
         if query.last_failures_since.is_some() {
@@ -221,13 +234,24 @@ impl FoundStories {
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 
-    /// Whether the result is full of stories that are newer than `at`.
-    pub fn is_full_after(&self, query: &StoryQuery, at: Timestamp) -> bool {
-        self.stories.len() >= query.limit.min(STORIES_FOUND_MAX) && self.stories.last().is_none_or(|last| last.at > at)
+    /// Whether the result is full of stories that come before one of the time `at`.
+    pub fn is_full_before(&self, query: &StoryQuery, has_token: bool, at: Timestamp) -> bool {
+        let is_before = |last: &Story| query.order(last) < (false, query.order_of_authorized(has_token, at));
+        self.stories.len() >= query.limit.min(STORIES_FOUND_MAX) && self.stories.last().is_none_or(is_before)
     }
 }
 
 impl StoryQuery {
+    fn order(&self, story: &Story) -> (bool, (bool, Reverse<Timestamp>)) {
+        (story.is_unauthorized(), self.order_of_authorized(story.has_token(), story.at))
+    }
+
+    /// An old story does not hide the anonymous pull that has just failed, except in the last failures, which are a set.
+    fn order_of_authorized(&self, has_token: bool, at: Timestamp) -> (bool, Reverse<Timestamp>) {
+        let is_recent = self.last_failures_since.is_some() || self.now.since(at) < CAUSES_COUNTED_FOR;
+        (!(has_token && is_recent), Reverse(at))
+    }
+
     fn includes(&self, story: &Story) -> bool {
         self.group.is_none_or(|group| story.group == Some(group))
             && self.account.as_ref().is_none_or(|account| *account == story.account)

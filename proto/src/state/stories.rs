@@ -1,7 +1,8 @@
 //! Stores stories within a fixed space, and searches them.
 //!
 //! The stories of one group, cause and outcome are a *series*. If space is short, the series that takes most loses its oldest story.
-//! So a client that asks for absent tags without end pushes out only other such stories of its own group.
+//! So a client that asks for absent tags without end pushes out only other such stories of its own group. Clients
+//! without a token have series and a space of their own.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,11 @@ const SEARCHED_AT_ONCE: usize = 1000;
 /// The key of `Table::StorySpace`, and the prefix of the keys of its stories.
 fn series_key(story: &Story) -> Vec<u8> {
     let group = id_key(story.group.map_or(0, |group| group.0));
-    [&group, story.cause.name().as_bytes(), &[0, story.has_failed.into()]].concat()
+    [&group, story.cause.name().as_bytes(), &[0, story.has_token().into(), story.has_failed.into()]].concat()
+}
+
+fn has_token(series: &[u8]) -> bool {
+    matches!(series, [.., 1, _])
 }
 
 fn story_key(story: &Story) -> Vec<u8> {
@@ -52,6 +57,13 @@ pub(super) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
             store(context.rows, Table::StorySpace, &series, &StorySpace { bytes: *bytes })?;
         }
     }
+    let (with_token, others): (BTreeMap<_, _>, _) = spaces.into_iter().partition(|(series, _)| has_token(series));
+    make_room(context, with_token)?;
+    make_room(context, others)?;
+    Ok(Outcome::Done)
+}
+
+fn make_room(context: &mut Context<'_>, mut spaces: BTreeMap<Vec<u8>, u64>) -> Result<(), RowsError> {
     while spaces.values().sum::<u64>() > STORIES_BYTES_MAX
         && let Some((series, bytes)) = spaces.iter_mut().max_by_key(|(_, bytes)| **bytes)
     {
@@ -59,7 +71,7 @@ pub(super) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
         let (key, value) = oldest.ok_or_else(|| RowsError::invalid_key(Table::StorySpace))?;
         *bytes = remove(context, series, &key, &value)?;
     }
-    Ok(Outcome::Done)
+    Ok(())
 }
 
 /// Removes a story if `is_obsolete` says so. Returns whether it did.
@@ -116,7 +128,7 @@ impl StorySearch<'_> {
             let mut stories = Vec::new();
             for (key, value) in &chunk {
                 let at = key[series.len()..].first_chunk().ok_or_else(|| RowsError::invalid_key(Table::Stories))?;
-                if self.may_need(Timestamp(u64::from_be_bytes(*at)), value) {
+                if self.may_need(series, Timestamp(u64::from_be_bytes(*at)), value) {
                     stories.push(Story::decode(value).map_err(RowsError::new)?);
                 }
             }
@@ -129,13 +141,13 @@ impl StorySearch<'_> {
     }
 
     /// Whether a story may change the result. Decoding all of them would take most of the time of a search.
-    fn may_need(&self, at: Timestamp, encoded: &[u8]) -> bool {
+    fn may_need(&self, series: &[u8], at: Timestamp, encoded: &[u8]) -> bool {
         if self.query.now.since(at) < CAUSES_COUNTED_FOR {
             return true;
         }
         if self.query.clues.is_specific() {
             return self.words.iter().any(|word| word.find(encoded).is_some());
         }
-        !self.found.is_full_after(self.query, at)
+        !self.found.is_full_before(self.query, has_token(series), at)
     }
 }

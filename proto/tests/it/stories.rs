@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use roadstead_proto::domain::clues::Clues;
 use roadstead_proto::domain::command::Command;
+use roadstead_proto::domain::image::Reference;
 use roadstead_proto::domain::query::{Query, QueryResponse};
 use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::story::{Cause, FoundStories, STORIES_BYTES_MAX, Story, StoryQuery};
@@ -63,6 +64,34 @@ fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
 }
 
 #[test]
+fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_one() {
+    let mut world = World::new();
+    world.now = Timestamp(10_000);
+    let story = |number: u64| Story {
+        account: if number < 1500 { "token:ci" } else { ["", "anonymous"][number as usize % 2] }.to_owned(),
+        reference: number.to_string().parse().ok().map(Reference::Tag),
+        summary: "x".repeat(4000),
+        ..Story::sample(&format!("id-{number}"), Timestamp(number))
+    };
+    let stories: Vec<_> = (0..4000).map(story).collect();
+    stories.chunks(50).for_each(|batch| drop(world.propose(Command::RecordStories(batch.to_vec())).unwrap()));
+
+    assert!(find(&world, "(request id-0)").is_some());
+    for (text, last_failures_since) in [("", None), ("alpine", None), ("", Some(Timestamp(0)))] {
+        let search = StoryQuery {
+            clues: Clues::of(text),
+            last_failures_since,
+            now: world.now,
+            limit: 1,
+            ..StoryQuery::default()
+        };
+        let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
+        let QueryResponse::Stories(found) = response else { panic!("{response:?}") };
+        assert_eq!(found.stories[0].request_id, "id-1499");
+    }
+}
+
+#[test]
 fn a_story_from_the_future_gets_the_time_of_the_metadata() {
     let mut world = World::new();
     world.propose(Command::RecordStories(vec![Story::sample("a", Timestamp(u64::MAX))])).unwrap();
@@ -74,15 +103,17 @@ const HALF_HOUR_MS: u64 = 1_800_000;
 fn any_story() -> impl Strategy<Value = Story> {
     let repository = prop::sample::select(&["library/alpine", "library/node", "team/app"][..]);
     let cause = prop::sample::select(&[Cause::Rule, Cause::NotFound][..]);
-    (0..10_u64, 1..3_u64, repository, cause, any::<bool>()).prop_map(|(age, group, repository, cause, has_failed)| {
-        Story {
+    let account = prop::sample::select(&["token:ci", "anonymous", ""][..]);
+    (0..10_u64, 1..3_u64, repository, cause, any::<bool>(), account).prop_map(
+        |(age, group, repository, cause, has_failed, account)| Story {
+            account: account.to_owned(),
             group: Some(GroupId(group)),
             repository: repository.parse().ok(),
             cause,
             has_failed,
             ..Story::sample("", Timestamp(age * HALF_HOUR_MS))
-        }
-    })
+        },
+    )
 }
 
 proptest! {
