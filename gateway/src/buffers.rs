@@ -1,7 +1,7 @@
 //! Memory for data that is read completely before it is used: manifests, lists and tokens of upstreams, forms of
 //! clients. All of it shares one budget. Each group or client may use as much as is still free, and at most a quarter of the
 //! total. So an upstream that stalls its responses exhausts only the share of its own group. Answers that clients have not
-//! read yet have a budget of their own, in `unread_answers`.
+//! read yet have a budget of their own, in `server`.
 
 use std::collections::HashMap;
 use std::mem::discriminant;
@@ -38,12 +38,14 @@ pub struct BufferBudget {
     used: Mutex<HashMap<BufferOwner, usize>>,
     /// Requests whose body did not arrive with their headers. Each keeps its headers in memory.
     pending_bodies: ConcurrencyLimits<BufferOwner>,
+    /// The same for clients that have not signed in.
+    pending_forms: ConcurrencyLimits<BufferOwner>,
 }
 
 impl Default for BufferBudget {
     fn default() -> Self {
-        let pending_bodies = ConcurrencyLimits::new(PENDING_BODIES_MAX, PENDING_BODIES_OF_AN_OWNER_MAX);
-        Self { used: Mutex::default(), pending_bodies }
+        let limits = || ConcurrencyLimits::new(PENDING_BODIES_MAX, PENDING_BODIES_OF_AN_OWNER_MAX);
+        Self { used: Mutex::default(), pending_bodies: limits(), pending_forms: limits() }
     }
 }
 
@@ -104,7 +106,10 @@ impl Buffer {
 
     /// The limit on requests that wait for the rest of their body, and the owner to count them for.
     pub fn pending(&self) -> (ConcurrencyLimits<BufferOwner>, BufferOwner) {
-        (self.buffers.pending_bodies.clone(), self.owner)
+        match self.owner {
+            BufferOwner::Group(_) => (self.buffers.pending_bodies.clone(), self.owner),
+            BufferOwner::Sender(_) => (self.buffers.pending_forms.clone(), self.owner),
+        }
     }
 
     /// Length in bytes.
@@ -176,5 +181,14 @@ mod tests {
         drop(of_clients);
         drop(of_one);
         assert!(buffers.used().is_empty());
+    }
+
+    #[test]
+    fn unfinished_forms_of_many_addresses_leave_room_for_the_bodies_of_a_group() {
+        let buffers = Arc::new(BufferBudget::default());
+        let wait = |owner| Buffer::new(&buffers, owner).pending().0.try_take(&owner);
+        let sender = |number: u32| BufferOwner::Sender(IpAddr::from(number.to_be_bytes()).into());
+        let _forms: Vec<_> = (0..).map_while(|number| wait(sender(number))).collect();
+        assert!(wait(BufferOwner::Group(GroupId(1))).is_some());
     }
 }

@@ -30,7 +30,7 @@
 //! | `story` | which requests get a story, its cause, and how it reaches the metadata |
 //! | `steps` | the sentences for the steps of a pull, in stories and explanations |
 //! | `adoption` | reports on past pulls: which images have a hardened counterpart, teams, what a rule would have refused |
-//! | `refused_sign_ins` | clients with wrong passwords: when that is logged and audited, and when responses are delayed |
+//! | `refused_sign_ins` | clients with wrong passwords: when that is logged and audited |
 //! | `known_repositories` | finds a repository after a start with which the password of an upstream can be checked |
 //! | `credential_alerts` | the audit record for an upstream that refuses its stored credentials |
 //! | [`expiry`] | days until certificates and tokens expire: their metrics, and when the log warns |
@@ -61,7 +61,6 @@
 //! | `cache_status` | the `Cache-Status` header: its text for hit, stale, miss, …, and its label in metrics |
 //! | `body` | reads the body of an API or token request: how long it may take |
 //! | `buffers` | memory for upstream responses and requests that are read whole: in total, by group and by client |
-//! | `unread_answers` | memory for answers that clients have not read yet, and which ones end when it is short |
 //! | `concurrency` | shares a limit on concurrent work fairly: how much one group, upstream or client gets |
 //! | `loop_detection` | which requests came back to this cluster, and how often they may |
 //! | `single_flight` | of several equal requests at the same time, one does the work for all |
@@ -97,7 +96,7 @@
 //!     ─► fleet │ cluster_failures │ cleanup │ credential_alerts │ expiry_watch │ refused_sign_ins ─► usage │ audit │ stored_objects ─► auth
 //!     ─► metadata_cache ─► upstream │ startup_tasks ─► meta │ remembered │ traffic
 //!     ─► config, metrics, telemetry, seal, jose, manifest, namespace, address, content_headers, cache_status,
-//!        single_flight, concurrency, cache, hashing, buffers, unread_answers, body, client_address, loop_detection,
+//!        single_flight, concurrency, cache, hashing, buffers, body, client_address, loop_detection,
 //!        secret_parts, iso8601, trace_export ─► load, expiry, steps
 //! ```
 
@@ -160,13 +159,12 @@ pub mod telemetry;
 mod token_endpoint;
 pub mod trace_export;
 mod traffic;
-mod unread_answers;
 pub mod upstream;
 mod usage;
 mod warm_up;
 mod warm_up_schedule;
 
-pub use app::{Backend, Components, Gateway, ProviderSignIn, StartError};
+pub use app::{Backend, Components, Gateway, ProviderSignIn, StartError, WebSessions};
 pub use auth::challenge::PublicUrl;
 pub use auth::jobs::code_flow::{Attempt, SignInError};
 pub use auth::jwt::SESSION_LIFETIME;

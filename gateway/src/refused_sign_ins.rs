@@ -1,6 +1,6 @@
 //! Refused sign-ins, by client. The first one is logged and recorded in the audit log at once, later ones are
-//! summed up once a minute. Responses to an address with many refusals are delayed, which slows guessing down. Valid
-//! credentials are never delayed.
+//! summed up once a minute. Attempts are not limited: tokens are too long to be guessed, and a limit would let a client
+//! lock out the others at its address.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,15 +13,11 @@ use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use tracing::warn;
 
 use crate::audit::log::AuditLog;
-use crate::audit::record::{ChangeRecord, ObjectLine, PrincipalLine};
+use crate::audit::record::{ChangeRecord, ObjectLine, PrincipalLine, UNKNOWN};
 use crate::cache::Cache;
 use crate::client_address::ClientNetwork;
 
 const SUMMARY_EVERY: Duration = Duration::from_secs(60);
-/// Refusals per minute and client without a delay. Leaves room for a job with an outdated token, and for others behind
-/// the same address.
-const UNDELAYED_MAX: u64 = 20;
-const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Clone, Copy)]
 struct RefusalCount {
@@ -30,7 +26,7 @@ struct RefusalCount {
     refused: u64,
 }
 
-/// Counts, records and delays refused sign-ins; see the module documentation.
+/// Counts and records refused sign-ins; see the module documentation.
 pub struct RefusedSignIns {
     by_client: Cache<ClientNetwork, Arc<Mutex<RefusalCount>>>,
     audit: Arc<AuditLog>,
@@ -42,11 +38,11 @@ impl RefusedSignIns {
         Self { by_client: Cache::new(limits::NEGATIVE_ANSWERS_MAX), audit, clock }
     }
 
-    /// Records a refused sign-in. Returns when the response may be sent.
+    /// Records a refused sign-in.
     pub async fn add(&self, client: IpAddr, request: &HeaderValue) {
         let now = self.clock.monotonic();
         let count = self.by_client.get_or_default(&client.into());
-        let (summed_up, refused) = {
+        let summed_up = {
             let mut count = count.lock().unwrap_or_else(PoisonError::into_inner);
             count.refused += 1;
             let refused = count.refused;
@@ -54,14 +50,11 @@ impl RefusedSignIns {
             if is_due {
                 *count = RefusalCount { recorded_at: Some(now), refused: 0 };
             }
-            (is_due.then_some(refused), refused)
+            is_due.then_some(refused)
         };
         if let Some(times) = summed_up {
             warn!(%client, times, ?request, "sign-ins with wrong credentials were refused");
             self.audit.change(record(client, times, request, self.clock.now())).await;
-        }
-        if refused > UNDELAYED_MAX {
-            tokio::time::sleep(PAUSE).await;
         }
     }
 }
@@ -70,7 +63,7 @@ fn record(client: IpAddr, times: u64, request: &HeaderValue, at: Timestamp) -> C
     ChangeRecord {
         at,
         request: request.clone(),
-        principal: PrincipalLine { kind: "unknown".to_owned(), id: None, name: client.to_string() },
+        principal: PrincipalLine { kind: UNKNOWN.to_owned(), name: client.to_string(), ..PrincipalLine::default() },
         group: None,
         action: "sign_in".to_owned(),
         object: ObjectLine::default(),

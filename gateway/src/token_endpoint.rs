@@ -39,7 +39,7 @@ use crate::meta::configuration_watch::Snapshots;
 use crate::meta::snapshot::Snapshot;
 use crate::policy;
 use crate::refused_sign_ins::RefusedSignIns;
-use crate::server::IncomingRequest;
+use crate::server::{Authorized, IncomingRequest};
 use crate::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 use crate::usage::UsageLog;
 
@@ -94,13 +94,13 @@ struct TokenErrorItem {
 
 impl TokenEndpoint {
     pub async fn serve(&self, request: IncomingRequest) -> Response {
-        let IncomingRequest { head, body, id, client, .. } = request;
+        let IncomingRequest { head, body, id, client, authorized } = request;
         let began = Instant::now();
         let request = match self.parse(&head, body, client).await {
             Ok(request) => request,
             Err(reason) => return refusal(&reason, &id),
         };
-        let reason = match self.issue(&head, &request, client, &id).await {
+        let reason = match self.issue(&head, &request, client, &id, &authorized).await {
             Ok(response) => return response,
             Err(reason) => reason,
         };
@@ -160,6 +160,7 @@ impl TokenEndpoint {
         request: &TokenRequest,
         client: IpAddr,
         id: &HeaderValue,
+        authorized: &Authorized,
     ) -> Result<Response, TokenRefusal> {
         self.snapshots.wait_for_signing_key().await;
         let snapshot = self.snapshots.current();
@@ -188,6 +189,7 @@ impl TokenEndpoint {
             Principal::Anonymous => (Subject::Anonymous, None, "anonymous", None),
             Principal::Authenticated(principal) => {
                 self.usage.used(principal);
+                authorized.set(true);
                 (principal.subject(), principal.admission(), principal.name().name, principal.ends_at())
             }
         };

@@ -90,6 +90,9 @@ pub struct Caller {
     pub kind: String,
     /// The name of the token, or of the job.
     pub name: String,
+    /// What identifies a person: `sub` and issuer, as in `42 at https://gitlab.example.com`. Absent for other kinds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
     /// The ID of the token; null for a job.
     pub token_id: Option<u64>,
     /// The caller's group; an admin has access to all.
@@ -98,6 +101,13 @@ pub struct Caller {
     pub role: Role,
     /// When the token expires; null if never, and for a job.
     pub expires_at: Option<Time>,
+}
+
+impl Caller {
+    /// What tells the caller from all other tokens and people. Names do not: they can be chosen, and used again.
+    pub fn identity(&self) -> String {
+        self.token_id.map(|id| id.to_string()).or_else(|| self.subject.clone()).unwrap_or_default()
+    }
 }
 
 impl TokenFields {

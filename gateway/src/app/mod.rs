@@ -9,6 +9,7 @@
 //! | `public_handler` | creates the handlers of the public listener; which one answers a request |
 //! | `provider_sign_in` | sign-in by OpenID Connect, as the web interface uses it |
 //! | `web_interface` | what the web interface is given; which requests it answers |
+//! | `web_sessions` | audit records of sign-ins to the web interface; sign-outs |
 
 mod background_tasks;
 mod components;
@@ -16,6 +17,7 @@ mod provider_sign_in;
 mod public_handler;
 mod services;
 mod web_interface;
+mod web_sessions;
 
 use std::io;
 use std::sync::Arc;
@@ -46,6 +48,7 @@ use crate::fetch::peer_service::PeerService;
 use crate::health;
 use crate::load::Load;
 use crate::server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
+pub use web_sessions::WebSessions;
 
 pub struct Gateway {
     services: Services,
@@ -75,10 +78,11 @@ impl Gateway {
     /// Serves a web interface below `/ui` of the public listener.
     #[must_use]
     pub fn with_web_interface<H: RequestHandler>(mut self, create: impl FnOnce(Backend) -> H) -> Self {
-        let Services { config, fetch, keyring, health, .. } = &self.services;
+        let Services { config, fetch, keyring, health, meta, audit, .. } = &self.services;
         self.public.pages = Some(Box::new(create(Backend {
             api: Arc::new(self.public.api.clone()),
             keyring: Arc::clone(keyring),
+            sessions: WebSessions { meta: Arc::clone(meta), audit: Arc::clone(audit), clock: Arc::clone(&fetch.clock) },
             provider: ProviderSignIn::of(&self.services),
             public_url: PublicUrl::new(config.public_url.clone()),
             clock: Arc::clone(&fetch.clock),

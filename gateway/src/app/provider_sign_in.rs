@@ -55,7 +55,7 @@ impl ProviderSignIn {
         self.flow.begin(redirect_uri, &snapshot).await.inspect_err(log)
     }
 
-    /// Returns a token for the length of a session. Refused codes are audited and delayed like wrong tokens.
+    /// Returns a token for the length of a session. Refused codes are audited like wrong tokens.
     pub async fn finish(
         &self,
         attempt: &Attempt,
@@ -79,9 +79,7 @@ impl ProviderSignIn {
         let snapshot = self.snapshots.current();
         let grant = self.flow.finish(attempt, code, &snapshot).await?;
         let token = jwt::issue_for_session(&snapshot.signing, &grant, self.clock.now());
-        let token = token.map_err(|error| SignInError::Unavailable(error.to_string()))?;
-        info!(name = grant.name, "a person signed in to the web interface");
-        Ok(token)
+        token.map_err(|error| SignInError::Unavailable(error.to_string()))
     }
 }
 

@@ -94,7 +94,6 @@ fn puller(services: &Services) -> Puller {
         usage: Arc::clone(&services.usage),
         metrics,
         redirects: config.redirects.clone(),
-        unread: services.unread.clone(),
     }
 }
 
@@ -144,7 +143,6 @@ fn manage(services: &Services) -> Manage {
         clock,
         keyring: Arc::clone(&services.keyring),
         client,
-        unread: services.unread.clone(),
         resolver: Arc::clone(&services.resolver),
         anonymous_pull: config.anonymous_pull,
         mirror_registry: config.mirror_registry,

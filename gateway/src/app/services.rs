@@ -43,7 +43,6 @@ use crate::seal::Keyring;
 use crate::space::Scrubber;
 use crate::stored_objects::StoredObjects;
 use crate::story::StoryLog;
-use crate::unread_answers::UnreadAnswers;
 use crate::upstream::credential_guard::RefusedCredentials;
 use crate::upstream::dated_exchange::DatedExchange;
 use crate::upstream::named_exchange::NamedExchange;
@@ -80,7 +79,6 @@ pub(super) struct Services {
     pub(super) recent_pulls: Arc<RecentPulls>,
     pub(super) warm_up: Arc<WarmUp>,
     pub(super) scrubber: Arc<Scrubber>,
-    pub(super) unread: UnreadAnswers,
 }
 
 /// The parts that one background task each takes for itself.
@@ -165,7 +163,6 @@ impl Services {
             recent_pulls: audit_tasks.recent_pulls(),
             warm_up,
             scrubber,
-            unread: UnreadAnswers::default(),
         };
         Ok((services, TaskInputs { audit_tasks, audit_retention, refusals }))
     }

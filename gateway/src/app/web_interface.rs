@@ -9,6 +9,7 @@ use roadstead_proto::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
 use super::provider_sign_in::ProviderSignIn;
+use super::web_sessions::WebSessions;
 use crate::auth::challenge::PublicUrl;
 use crate::seal::Keyring;
 use crate::server::RequestHandler;
@@ -20,6 +21,7 @@ pub struct Backend {
     pub api: Arc<dyn RequestHandler>,
     /// Encrypts cookies, so that every gateway of the cluster can read them.
     pub keyring: Arc<Keyring>,
+    pub sessions: WebSessions,
     /// `None` unless sign-in by OpenID Connect is configured.
     pub provider: Option<ProviderSignIn>,
     pub public_url: PublicUrl,

@@ -165,7 +165,7 @@ pub(super) fn change(at: Timestamp, action: &str, object: (&str, u64), text: usi
     ChangeRecord {
         at,
         request: HeaderValue::from_static("r-2"),
-        principal: PrincipalLine { kind: "token".into(), id: Some(3), name: "ci".into() },
+        principal: PrincipalLine { kind: "token".into(), id: Some(3), name: "ci".into(), subject: None },
         group: Some(GroupId(1)),
         action: action.to_owned(),
         object: ObjectLine { kind: object.0.to_owned(), id: Some(object.1), name: Some("x".repeat(text)) },
@@ -480,6 +480,16 @@ async fn a_full_queue_drops_records_and_delays_no_pull() {
         fixture.has_metric("roadstead_audit_dropped_total", "reason=\"queue\"} 3")
             || fixture.has_metric("roadstead_audit_dropped_total{", "} 3")
     );
+}
+
+#[tokio::test]
+async fn anonymous_pulls_leave_room_in_the_queue() {
+    let (log, mut events) =
+        AuditLog::new(Arc::new(ManualClock::at(NOON)), Metrics::new(&Telemetry::new().unwrap().meter()));
+    for principal in std::iter::repeat_n(Principal::Anonymous, limits::AUDIT_QUEUE).chain([ci()]) {
+        log.pull(AuditedPull { principal, ..audited_pull("a/b:1", Method::GET) }, outcome(200, "hit"), 1);
+    }
+    assert!(std::iter::from_fn(|| events.try_recv().ok()).any(|event| event.is_signed_in()));
 }
 
 #[tokio::test]

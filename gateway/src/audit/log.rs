@@ -9,7 +9,8 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::time::{Monotonic, Timestamp};
 use tokio::sync::mpsc;
 
-use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord};
+use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, UNKNOWN};
+use crate::auth::Principal;
 use crate::metrics::Metrics;
 
 #[derive(Debug, Clone)]
@@ -23,6 +24,13 @@ impl AuditEvent {
         match self {
             Self::Pull(record) => record.at,
             Self::Change(record) => record.at,
+        }
+    }
+
+    pub(super) fn is_signed_in(&self) -> bool {
+        match self {
+            Self::Pull(record) => matches!(record.pull.principal, Principal::Authenticated(_)),
+            Self::Change(record) => record.principal.kind != UNKNOWN,
         }
     }
 
@@ -90,7 +98,9 @@ impl AuditLog {
     }
 
     fn send(&self, event: AuditEvent) {
-        if self.events.try_send(event).is_err() {
+        // Anonymous pulls leave a quarter of the queue to the others.
+        let has_room = event.is_signed_in() || self.events.capacity() > limits::AUDIT_QUEUE / 4;
+        if !has_room || self.events.try_send(event).is_err() {
             self.metrics.audit.dropped("queue", 1);
         }
     }

@@ -67,9 +67,8 @@ pub(super) struct EventMerger {
     /// When the first of them was added.
     began: Timestamp,
     day: Day,
-    pulls: DailyBytes,
-    /// Counted separately, so that no number of pulls makes the records of changes less exact.
-    changes: DailyBytes,
+    /// For pulls and for changes, each without and with a sign-in. None of the four makes the records of another less exact.
+    bytes: [[DailyBytes; 2]; 2],
 }
 
 impl DailyBytes {
@@ -105,8 +104,7 @@ impl EventMerger {
         let at = event.at();
         if Day::of(at) != self.day {
             self.day = Day::of(at);
-            self.pulls = DailyBytes::default();
-            self.changes = DailyBytes::default();
+            self.bytes = Default::default();
         }
         if self.events.is_empty() {
             self.began = at;
@@ -152,10 +150,7 @@ impl EventMerger {
     }
 
     fn bytes_of(&mut self, event: &AuditEvent) -> &mut DailyBytes {
-        match event {
-            AuditEvent::Pull(_) => &mut self.pulls,
-            AuditEvent::Change(_) => &mut self.changes,
-        }
+        &mut self.bytes[usize::from(matches!(event, AuditEvent::Change(_)))][usize::from(event.is_signed_in())]
     }
 }
 
@@ -214,9 +209,11 @@ fn client_hash(event: &AuditEvent) -> u64 {
             let network = ClientNetwork::from(record.pull.client);
             seeded.hash_one((principal.kind, principal.token, principal.account, network))
         }
-        AuditEvent::Change(record) => {
-            seeded.hash_one((&record.principal.kind, record.principal.id, &record.principal.name))
-        }
+        AuditEvent::Change(record) => seeded.hash_one((
+            &record.principal.kind,
+            record.principal.id,
+            record.principal.subject.as_ref().unwrap_or(&record.principal.name),
+        )),
     }
 }
 
@@ -224,6 +221,8 @@ fn client_hash(event: &AuditEvent) -> u64 {
 fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
     let seeded = SeededHasher::default();
     let is_full = detail == Detail::Full;
+    // Without space left, further addresses must not add records.
+    let client = (detail != Detail::Client || event.is_signed_in()).then_some(client);
     match event {
         AuditEvent::Pull(record) => {
             let pull = &record.pull;
@@ -337,5 +336,21 @@ mod tests {
         assert_eq!(written, EQUAL_RECORDS as usize);
         assert!(merger.add(change(2), DAILY_MAX, encode).is_some());
         assert_eq!(images(&merger.take(encode)), [("upstream.update".to_owned(), 990)]);
+    }
+
+    #[test]
+    fn anonymous_pulls_from_many_addresses_take_few_records_and_leave_those_of_tokens_exact() {
+        let mut merger = EventMerger::default();
+        let anonymous = |number: u32| {
+            let mut event = pull("a/b:1", &std::net::Ipv4Addr::from(number).to_string(), 0);
+            if let AuditEvent::Pull(record) = &mut event {
+                record.pull.principal = crate::auth::Principal::Anonymous;
+            }
+            event
+        };
+        let written = (0..10_000).filter_map(|number| merger.add(anonymous(number), DAILY_MAX, encode)).count();
+        let of_token = merger.add(pull("a/b:1", "10.0.0.1", 0), DAILY_MAX, encode);
+        assert_eq!(images(of_token.as_slice()), [("a/b:1".to_owned(), 1)]);
+        assert!(written < 5000, "{written}");
     }
 }

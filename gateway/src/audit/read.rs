@@ -66,7 +66,7 @@ pub struct AuditFilter {
     pub upstream: Option<u64>,
     /// Matches pulls only.
     pub image: Option<ImageFilter>,
-    /// Filter by principal name (substring match).
+    /// Filter by principal name (substring match), or by the whole subject of a person.
     pub principal: Option<String>,
     /// Only pulls whose error contains this text.
     pub error: Option<String>,
@@ -112,10 +112,10 @@ impl AuditFilter {
             && matches(self.upstream, upstream)
             && self.image.as_ref().is_none_or(|image| matches_image(image, record))
             && self.error.as_ref().is_none_or(|text| has_error(record, text))
-            && self
-                .principal
-                .as_ref()
-                .is_none_or(|principal| record.principal.short().to_lowercase().contains(&principal.to_lowercase()))
+            && self.principal.as_ref().is_none_or(|principal| {
+                record.principal.subject.as_ref() == Some(principal)
+                    || record.principal.short().to_lowercase().contains(&principal.to_lowercase())
+            })
     }
 }
 

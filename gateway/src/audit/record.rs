@@ -102,6 +102,9 @@ pub struct ChangeRecord {
 /// Stands for values that differ between the events of one record.
 pub const SEVERAL: &str = "*";
 
+/// The kind of the principal whose credentials were refused. Its name is its address.
+pub const UNKNOWN: &str = "unknown";
+
 /// An audit record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Record {
@@ -148,6 +151,9 @@ pub struct PrincipalLine {
     pub id: Option<u64>,
     /// Its name.
     pub name: String,
+    /// What identifies a person: `sub` and issuer, as in `42 at https://gitlab.example.com`. Absent for other kinds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
 }
 
 /// A pull.
@@ -259,7 +265,12 @@ impl PrincipalLine {
     }
 
     pub fn of(principal: crate::auth::PrincipalName<'_>) -> Self {
-        Self { kind: principal.kind.to_owned(), id: principal.token.map(|id| id.0), name: principal.name.to_owned() }
+        Self {
+            kind: principal.kind.to_owned(),
+            id: principal.token.map(|id| id.0),
+            name: principal.name.to_owned(),
+            subject: principal.subject(),
+        }
     }
 
     /// A short form: `token:ci`, `anonymous`.
@@ -303,6 +314,8 @@ impl PullRecord {
         let line = line.text(r#"","principal":{"kind":""#).text(principal.kind);
         let line = line.text(r#"","id":"#).value(principal.token.map(|id| id.0));
         let line = line.text(r#","name":"#).value(principal.name);
+        let line =
+            principal.subject().into_iter().fold(line, |line, subject| line.text(r#","subject":"#).value(subject));
         let line = line.text(r#"},"group_id":"#).value(names.group.map(|group| group.0));
         let line = line.text(r#","kind":"pull","registry_id":"#).value(pull.registry.0);
         let line = line.text(r#","operation":""#).text(pull.operation);

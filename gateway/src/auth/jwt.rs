@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize};
 use super::scope::Scopes;
 use crate::address::RepositoryAddress;
 use crate::meta::signing_keys::SigningKeys;
-use crate::meta::snapshot::Admission;
 
 /// The `service` in challenges and the `aud` of JWTs (management contract).
 pub const SERVICE: &str = "dependency_proxy";
@@ -40,8 +39,8 @@ pub enum Subject {
     ClaimRule(u64),
     /// A CI job of the GitLab instance, by path of the project.
     Project(String),
-    /// A person who signed in to the web interface, by number of the claim rule.
-    Person(u64),
+    /// A person who signed in to the web interface, by number of the claim rule, and by `sub` and issuer.
+    Person(u64, String),
     Anonymous,
 }
 
@@ -54,6 +53,11 @@ impl Subject {
         Self::ClaimRule(id.0)
     }
 }
+
+/// The revision that last changed what a job or person has to prove. After a change, they have to sign in again, also if it is
+/// undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Admission(pub u64);
 
 /// The content of a JWT.
 #[derive(Debug, Clone, PartialEq, Eq)]

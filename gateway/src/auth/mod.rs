@@ -11,7 +11,7 @@
 //! | [`jobs`] | sign-in of CI jobs: ID tokens (OpenID Connect) and GitLab job tokens; sign-in of people by the same claim rules |
 //!
 //! The longest lifetime of a JWT is `JWT_LIFETIME` in `proto::domain::limits`. `crate::token_endpoint` issues JWTs.
-//! `crate::refused_sign_ins` delays clients that try wrong passwords. How the gateway signs in at an upstream is decided in
+//! `crate::refused_sign_ins` records wrong passwords. How the gateway signs in at an upstream is decided in
 //! `crate::upstream`.
 //!
 //! Roadstead tokens are verified here, by their hash. The signature of a Roadstead JWT is verified once. Its subject is
@@ -40,9 +40,9 @@ use roadstead_proto::domain::time::Timestamp;
 use crate::auth::error::AuthError;
 use crate::auth::jobs::job::{Job, account};
 use crate::cache::Cache;
-use crate::meta::snapshot::{Admission, Snapshot};
+use crate::meta::snapshot::Snapshot;
 use jobs::Jobs;
-use jwt::{Subject, VerifiedJwt};
+use jwt::{Admission, Subject, VerifiedJwt};
 use presented::{CredentialKind, Presented};
 
 /// The principal that a request comes from.
@@ -85,11 +85,16 @@ pub struct PrincipalName<'a> {
     pub token: Option<TokenId>,
     pub name: &'a str,
     /// The name that usage is counted under. For a job it is the project or service account, because there are
-    /// thousands of jobs.
+    /// thousands of jobs. For a person it is `sub` and issuer, because people can choose their names.
     pub account: &'a str,
 }
 
 impl PrincipalName<'_> {
+    /// The `sub` and issuer of a person.
+    pub fn subject(self) -> Option<String> {
+        (self.kind == "person").then(|| self.account.to_owned())
+    }
+
     /// Its name or its account in a short form: `token:ci`, `job:platform/web`, `anonymous`.
     pub fn with_kind(self, name: &str) -> String {
         if name.is_empty() { self.kind.to_owned() } else { format!("{}:{name}", self.kind) }
@@ -109,18 +114,19 @@ impl AuthenticatedPrincipal {
         ends_at: Option<Timestamp>,
         snapshot: &Snapshot,
     ) -> Option<Self> {
-        let (rule, group, role) = match subject {
-            Subject::ClaimRule(id) | Subject::Person(id) => {
-                let settings = &snapshot.claim_rules.get(&ClaimRuleId(*id))?.settings;
-                (Some(ClaimRuleId(*id)), settings.group, settings.role)
+        let (revision, group, role) = match subject {
+            Subject::ClaimRule(id) | Subject::Person(id, _) => {
+                let rule = snapshot.claim_rules.get(&ClaimRuleId(*id))?;
+                (rule.admission, rule.settings.group, rule.settings.role)
             }
             Subject::Project(project) => {
-                let rule = snapshot.gitlab.as_ref()?.rules.of(project)?;
-                (None, rule.group, rule.role)
+                let gitlab = snapshot.gitlab.as_ref()?;
+                let rule = gitlab.rules.of(project)?;
+                (gitlab.admission, rule.group, rule.role)
             }
             Subject::Token(_) | Subject::Anonymous => return None,
         };
-        let current = snapshot.admissions.get(&rule).copied();
+        let current = Some(Admission(revision.0));
         if admission.is_some() && admission != current {
             return None;
         }
@@ -157,8 +163,8 @@ impl AuthenticatedPrincipal {
             PrincipalSource::Token(token) => {
                 PrincipalName { kind: "token", token: Some(token.id), name: &token.name, account: &token.name }
             }
-            PrincipalSource::Job { subject: Subject::Person(_), name, .. } => {
-                PrincipalName { kind: "person", token: None, name, account: name }
+            PrincipalSource::Job { subject: Subject::Person(_, account), name, .. } => {
+                PrincipalName { kind: "person", token: None, name, account }
             }
             PrincipalSource::Job { name, .. } => {
                 PrincipalName { kind: "job", token: None, name, account: account(name) }

@@ -8,7 +8,6 @@ use serde::Serialize;
 
 use super::endpoint::{Endpoint, JSON_LINES};
 use super::error::ApiError;
-use crate::unread_answers::UnreadAnswers;
 
 #[derive(Debug)]
 pub(super) struct Reply {
@@ -56,7 +55,7 @@ impl Reply {
         self
     }
 
-    pub(super) fn render(self, endpoint: &Endpoint, unread: &UnreadAnswers) -> Response {
+    pub(super) fn render(self, endpoint: &Endpoint) -> Response {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = endpoint.success;
         *response.headers_mut() = self.headers;
@@ -64,7 +63,7 @@ impl Reply {
             ReplyBody::Empty => {}
             ReplyBody::Whole(body, content_type) => {
                 response.headers_mut().insert(CONTENT_TYPE, content_type);
-                *response.body_mut() = unread.body(body.into());
+                *response.body_mut() = body.into();
             }
             ReplyBody::Lines(body) => {
                 response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON_LINES));

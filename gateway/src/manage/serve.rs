@@ -116,9 +116,8 @@ pub(super) fn router(manage: Arc<Manage>, routes: Vec<Route>) -> Router {
                            request: Request<axum::body::Body>| {
             let route = route.clone();
             async move {
-                let unread = manage.unread.clone();
                 match answer(manage, &route, path, request).await {
-                    Ok(reply) => reply.render(&route.endpoint, &unread),
+                    Ok(reply) => reply.render(&route.endpoint),
                     Err(error) => render(&error),
                 }
             }
@@ -232,7 +231,7 @@ async fn signed_in(manage: &Manage, head: &Parts) -> Result<AuthenticatedPrincip
         Ok(signed) => {
             manage.usage.used(&signed);
             if let Some(origin) = origin {
-                origin.authorized.set();
+                origin.authorized.set(true);
             }
             Ok(signed)
         }

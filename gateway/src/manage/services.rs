@@ -38,7 +38,6 @@ use crate::seal::Keyring;
 use crate::space::Scrubber;
 use crate::stored_objects::StoredObjects;
 use crate::story::StoryLog;
-use crate::unread_answers::UnreadAnswers;
 use crate::upstream::UpstreamClient;
 use crate::usage::UsageLog;
 use crate::warm_up::WarmUp;
@@ -66,7 +65,6 @@ pub struct Manage {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) client: Arc<UpstreamClient>,
-    pub(crate) unread: UnreadAnswers,
     pub(crate) resolver: Arc<Resolver>,
     /// Whether the gateway allows anonymous pulls, whatever a registry says.
     pub(crate) anonymous_pull: AnonymousPull,

@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::epoch::Revision;
-use roadstead_proto::domain::identity::{ClaimRule, GitLabInstance, IdentityProvider, Jwks, ProviderSettings};
+use roadstead_proto::domain::identity::{ClaimRule, GitLabInstance, IdentityProvider};
 use roadstead_proto::domain::label::Label;
 use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::principal::{Token, TokenHash};
@@ -14,7 +13,6 @@ use roadstead_proto::domain::registry::{ClaimRuleId, Group, GroupId, Registry, R
 use roadstead_proto::domain::rule::UpstreamPolicy;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::upstream::{Credentials, SourceId, Upstream, UpstreamSettings};
-use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
@@ -37,33 +35,6 @@ pub struct Snapshot {
     pub claim_rules: HashMap<ClaimRuleId, ClaimRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
-    /// What a job has to prove, by claim rule; `None` for the GitLab instance.
-    pub admissions: HashMap<Option<ClaimRuleId>, Admission>,
-}
-
-/// Identifies what a job had to prove to sign in: claims and their identity provider, or the GitLab instance. If that changes, the
-/// job has to sign in again, or it could get the access of another one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Admission(u64);
-
-impl Admission {
-    fn of(conditions: &[&str]) -> Self {
-        let mut text = String::new();
-        conditions.iter().for_each(|condition| text.extend([&condition.len().to_string(), ":", condition]));
-        let digest = Digest::sha256(text.as_bytes());
-        Self(u64::from_str_radix(&digest.hex()[..16], 16).unwrap_or_default())
-    }
-
-    fn of_rule(rule: &ClaimRule, provider: &IdentityProvider) -> Self {
-        let ProviderSettings { issuer, audience, jwks, .. } = &provider.settings;
-        let keys = match jwks {
-            Jwks::Discovery => "",
-            Jwks::Url(url) => url.as_str(),
-        };
-        let claims =
-            rule.settings.claims.as_slice().iter().flat_map(|claim| [claim.name.as_str(), claim.value.as_str()]);
-        Self::of(&[issuer.as_str(), audience.as_str(), keys].into_iter().chain(claims).collect::<Vec<_>>())
-    }
 }
 
 /// Tokens issued by Roadstead, indexed by hash for clients that present one, and by id for JWTs that were issued for
@@ -238,16 +209,8 @@ impl Snapshot {
                 linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_guest() });
             }
         }
-        let of_rule = |rule: &ClaimRule| {
-            let mut providers = configuration.identity_providers.iter();
-            let provider = providers.find(|provider| provider.id == rule.settings.provider)?;
-            Some((Some(rule.id), Admission::of_rule(rule, provider)))
-        };
-        let of_gitlab = configuration.gitlab.iter().map(|gitlab| (None, Admission::of(&[gitlab.url.as_str()])));
-        let admissions = configuration.claim_rules.iter().filter_map(of_rule).chain(of_gitlab).collect();
         Self {
             revision: configuration.revision,
-            admissions,
             registries: registries
                 .into_iter()
                 .map(|(id, (registry, linked))| {

@@ -110,7 +110,7 @@ impl PullAuthorizer {
         let principal = match futures::poll!(&mut authentication) {
             Poll::Ready(principal) => principal,
             // It waits for an identity provider, and the client has not shown who it is.
-            Poll::Pending => match self.unfinished.admit(&address_key(client), &head.headers) {
+            Poll::Pending => match self.unfinished.admit(&address_key(client), false, &head.headers) {
                 Ok(_slots) => authentication.await,
                 Err(_) => return Err(AuthenticationFailure::TooManyRequests),
             },

@@ -28,6 +28,7 @@ use crate::fetch::prefetch::Prefetcher;
 use crate::fetch::source::{BlobBytes, BlobSource};
 use crate::metrics::Metrics;
 use crate::policy::{OngoingPermit, Permit};
+use crate::server::HasOwnBudget;
 use crate::shared_content::SharedContent;
 use crate::usage::UsageLog;
 
@@ -89,8 +90,9 @@ impl BlobResponder<'_> {
             Selection::Parts(parts) => parts.clone(),
         };
         let (source, bytes) = self.blobs.open(&self.ongoing, source, ranges).await.map_err(failed)?;
-        let response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
+        let mut response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
         self.record_use(permit, digest, source.upstream);
+        response.extensions_mut().insert(HasOwnBudget);
         Ok(PullResponse::new(accept_ranges(response), source.status, Some(source.upstream)))
     }
 

@@ -18,7 +18,6 @@ use crate::metrics::Metrics;
 use crate::policy::{self, ManifestPermit, Permit};
 use crate::resolve::{Resolved, Resolver};
 use crate::shared_content::SharedContent;
-use crate::unread_answers::UnreadAnswers;
 use crate::usage::UsageLog;
 
 /// Responds to requests for manifests.
@@ -28,7 +27,6 @@ pub(super) struct ManifestResponder<'a> {
     pub(super) shared: &'a SharedContent,
     pub(super) usage: &'a UsageLog,
     pub(super) metrics: &'a Metrics,
-    pub(super) unread: &'a UnreadAnswers,
 }
 
 impl ManifestResponder<'_> {
@@ -100,9 +98,11 @@ impl ManifestResponder<'_> {
             }
             self.metrics.pulls.sent(part.as_ref().map_or(size, |part| part.end - part.start), resolved.status.label());
             match part {
-                None => respond(&head, self.unread.body(manifest.bytes)),
+                None => respond(&head, manifest.bytes.into()),
                 Some(part) => {
-                    let body = self.unread.part(manifest.bytes, &part);
+                    let index = |offset| usize::try_from(offset).expect("the part is in memory");
+                    // A slice would keep all bytes in memory, and count only with its own length.
+                    let body = manifest.bytes[index(part.start)..index(part.end)].to_vec().into();
                     respond(&ResponseHead { size: Some(size), range: Some(part), ..head }, body)
                 }
             }

@@ -37,11 +37,13 @@ mod story;
 mod tags;
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::response::Response;
+use futures::future::maybe_done;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use roadstead_proto::domain::image::Reference;
@@ -74,7 +76,6 @@ use crate::resolve::Resolver;
 use crate::server::IncomingRequest;
 use crate::shared_content::SharedContent;
 use crate::story::StoryLog;
-use crate::unread_answers::UnreadAnswers;
 use crate::usage::UsageLog;
 
 const LOGGED_PATH_MAX: usize = 600;
@@ -102,20 +103,25 @@ pub struct Puller {
     pub(crate) stories: Arc<StoryLog>,
     pub(crate) metrics: Metrics,
     pub(crate) redirects: Option<Redirects>,
-    pub(crate) unread: UnreadAnswers,
 }
 
 /// Limits the unfinished requests of each client, except for those that are answered from memory at once.
-pub(crate) struct UnfinishedRequests(ConcurrencyLimits<ClientKey>);
+pub(crate) struct UnfinishedRequests {
+    signed_in: ConcurrencyLimits<ClientKey>,
+    /// Separate, because a client with many addresses can take all slots.
+    others: ConcurrencyLimits<ClientKey>,
+}
 
 impl UnfinishedRequests {
     pub(crate) fn new(per_client: usize) -> Self {
-        Self(ConcurrencyLimits::new(per_client.saturating_mul(BUSY_CLIENTS), per_client))
+        let limits = || ConcurrencyLimits::new(per_client.saturating_mul(BUSY_CLIENTS), per_client);
+        Self { signed_in: limits(), others: limits() }
     }
 
-    fn admit(&self, client: &ClientKey, headers: &HeaderMap) -> Result<RequestSlots, PullError> {
+    fn admit(&self, client: &ClientKey, is_signed_in: bool, headers: &HeaderMap) -> Result<RequestSlots, PullError> {
+        let limits = if is_signed_in { &self.signed_in } else { &self.others };
         let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-        let slots = (0..=bytes / HEADER_PART_BYTES).map(|_| self.0.try_take(client));
+        let slots = (0..=bytes / HEADER_PART_BYTES).map(|_| limits.try_take(client));
         slots.collect::<Option<_>>().ok_or(PullError::TooManyRequests)
     }
 }
@@ -147,7 +153,7 @@ impl Puller {
         };
         let mut audited_pull = None;
         let mut story = None;
-        let mut result = match parsed {
+        let result = match parsed {
             Err(error) => Err(PullError::Route(error)),
             Ok(PullRequest::Ping(registry)) => self.authorizer.ping(registry, request).await.map(|()| ping_response()),
             Ok(PullRequest::Pull(pull)) => {
@@ -164,11 +170,7 @@ impl Puller {
         if let Err(PullError::SignIn { reason: ChallengeReason::Invalid, .. }) = &result
             && !request.has_jwt()
         {
-            // The answer is delayed, and takes memory meanwhile.
-            match self.authorizer.unfinished.admit(&address_key(request.client), &head.headers) {
-                Ok(_slots) => Box::pin(self.refused_sign_ins.add(request.client, id)).await,
-                Err(error) => result = Err(error),
-            }
+            Box::pin(self.refused_sign_ins.add(request.client, id)).await;
         }
         if let Err(PullError::UnknownNamespace { registry_id, registry, namespace, .. }) = &result {
             // Clients print nothing when a mirror refuses them.
@@ -249,7 +251,7 @@ impl Puller {
     ) -> Result<PullResponse, PullError> {
         let RequestHead { head, id, client, authorized } = request;
         let mut permit = self.authorizer.authorize(pull, request, principal_out).await?;
-        authorized.set();
+        authorized.set(matches!(principal_out, Some(Principal::Authenticated(_))));
         let result = match self.answer_from_memory(pull, &permit, head) {
             Some(result) => {
                 story.answered_from_memory(&permit);
@@ -260,7 +262,7 @@ impl Puller {
             None => {
                 let trace = story.waits(principal_out.as_ref(), &permit);
                 let client = client_key(principal_out.as_ref(), client);
-                let slots = self.authorizer.unfinished.admit(&client, &head.headers)?;
+                let slots = self.authorizer.unfinished.admit(&client, authorized.is_signed_in(), &head.headers)?;
                 permit = permit.for_client(client.clone(), Some(Arc::clone(&slots)));
                 let result = loop {
                     let operation = Box::pin(trace.run(self.execute(pull, &permit, principal_out.as_ref(), request)));
@@ -301,17 +303,26 @@ impl Puller {
         response
     }
 
-    /// Runs `answer`, a token or management request, unless its client has too many unfinished requests.
+    /// Runs `answer`, a token or management request, unless its client has too many unfinished requests. If clients
+    /// that have not signed in hold all slots of its address, it needs valid credentials.
     pub(crate) async fn with_request_limit<F: Future<Output = Response>>(
         &self,
         request: IncomingRequest,
         answer: impl FnOnce(IncomingRequest) -> F,
     ) -> Response {
-        let slots = match self.authorizer.unfinished.admit(&address_key(request.client), &request.head.headers) {
-            Ok(slots) => slots,
-            Err(error) => return render(&error, &request.id),
-        };
-        let mut response = answer(request).await;
+        let (id, authorized) = (request.id.clone(), request.authorized.clone());
+        let client = address_key(request.client);
+        let admit = |is_signed_in| self.authorizer.unfinished.admit(&client, is_signed_in, &request.head.headers);
+        let (slots, must_sign_in) = admit(false).map_or_else(|_| (admit(true), true), |slots| (Ok(slots), false));
+        let Ok(slots) = slots else { return render(&PullError::TooManyRequests, &id) };
+        let mut answer = pin!(maybe_done(answer(request)));
+        // Tokens and sessions are verified without waiting, so the first poll shows whether the request has a valid one.
+        let _ = futures::poll!(&mut answer);
+        if must_sign_in && !authorized.is_signed_in() {
+            return render(&PullError::TooManyRequests, &id);
+        }
+        answer.as_mut().await;
+        let mut response = answer.take_output().expect("the future has completed");
         response.extensions_mut().insert(slots);
         response
     }
@@ -335,7 +346,6 @@ impl Puller {
             shared: &self.shared,
             usage: &self.usage,
             metrics: &self.metrics,
-            unread: &self.unread,
         }
     }
 
@@ -368,10 +378,10 @@ impl Puller {
                 // Boxed, because it takes far more memory than waiting for a manifest.
                 Box::pin(self.blobs(ongoing).respond(permit, digest, request)).await
             }
-            Operation::Tags(page) => tags::respond(&self.lister, &self.unread, permit, page, head.uri.path()).await,
+            Operation::Tags(page) => tags::respond(&self.lister, permit, page, head.uri.path()).await,
             Operation::Referrers { subject, artifact_type } => {
                 let artifact_type = artifact_type.as_deref();
-                referrers::respond(&self.lister, &self.unread, permit, subject, artifact_type).await
+                referrers::respond(&self.lister, permit, subject, artifact_type).await
             }
         }
     }

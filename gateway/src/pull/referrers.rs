@@ -13,13 +13,11 @@ use super::request::PullResponse;
 use super::respond::list;
 use crate::listing::Lister;
 use crate::policy::Permit;
-use crate::unread_answers::UnreadAnswers;
 
 const FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters-applied");
 
 pub(super) async fn respond(
     lister: &Lister,
-    unread: &UnreadAnswers,
     permit: &Permit,
     subject: &Digest,
     artifact_type: Option<&str>,
@@ -27,7 +25,7 @@ pub(super) async fn respond(
     let referrers = lister.referrers(permit, subject, artifact_type).await.map_err(|error| {
         fetch_error(permit, RequestedContent::Referrers, image_name(permit, &Reference::Digest(*subject)), None, error)
     })?;
-    let mut response: Response = list(unread.body(referrers.index), OCI_INDEX, referrers.status);
+    let mut response: Response = list(referrers.index.into(), OCI_INDEX, referrers.status);
     if artifact_type.is_some() {
         response.headers_mut().insert(FILTERS_APPLIED, HeaderValue::from_static("artifactType"));
     }

@@ -15,7 +15,6 @@ use super::respond;
 use super::route::ListPage;
 use crate::listing::Lister;
 use crate::policy::Permit;
-use crate::unread_answers::UnreadAnswers;
 
 #[derive(Serialize)]
 struct TagList<'a> {
@@ -26,7 +25,6 @@ struct TagList<'a> {
 /// `path` is the path of the request, which the link to the next page repeats.
 pub(super) async fn respond(
     lister: &Lister,
-    unread: &UnreadAnswers,
     permit: &Permit,
     page: &ListPage,
     path: &str,
@@ -36,7 +34,7 @@ pub(super) async fn respond(
     })?;
     let (tags, next) = select_page(&list.tags, page);
     let body = body(permit.repository(), tags);
-    let mut response: Response = respond::list(unread.body(body.into()), JSON, list.status);
+    let mut response: Response = respond::list(body.into(), JSON, list.status);
     if let Some(link) = next.and_then(|last| link(path, page.limit, permit.namespace(), last)) {
         response.headers_mut().insert(LINK, link);
     }

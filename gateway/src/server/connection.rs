@@ -7,9 +7,10 @@ use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
+use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use http::header::{CONTENT_LENGTH, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
@@ -27,12 +28,15 @@ use tracing::debug;
 
 use super::request::{Authorized, IncomingRequest, RequestHandler};
 use super::transport::{Established, ListenerTransport, tcp_of};
+use super::unread_answers::{AnswerBudgets, HasOwnBudget, UnreadFrame};
 use crate::client_address::OverTls;
 use crate::concurrency::RequestSlots;
 use crate::load::{InFlightGuard, Load};
 
 /// Largest header block of a request. Bearer tokens of CI providers reach 8 KiB.
 const REQUEST_HEADERS_MAX_BYTES: usize = 32 * 1024;
+/// Largest header block of a response. No budget counts headers, and those of redirects and links repeat the request's address.
+const RESPONSE_HEADERS_MAX_BYTES: usize = 8 * 1024;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
@@ -82,6 +86,7 @@ pub(super) enum CloseMode {
 pub(super) struct ClientConnection {
     handler: Arc<dyn RequestHandler>,
     load: Load,
+    budgets: AnswerBudgets,
     authorized: Authorized,
     /// `begun` counts received requests, and `ended` those whose responses were sent or dropped.
     begun: AtomicU32,
@@ -96,7 +101,7 @@ pub(super) struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub(super) fn new(handler: Arc<dyn RequestHandler>, load: Load) -> Arc<Self> {
+    pub(super) fn new(handler: Arc<dyn RequestHandler>, load: Load, budgets: AnswerBudgets) -> Arc<Self> {
         let authorized = Authorized::default();
         let begun = AtomicU32::new(0);
         let ended = AtomicU32::new(0);
@@ -104,7 +109,7 @@ impl ClientConnection {
         let close_mode = AtomicU8::new(0);
         let task = AtomicWaker::new();
         let body_failed = AtomicBool::new(false);
-        Arc::new(Self { handler, load, authorized, begun, ended, progress, close_mode, task, body_failed })
+        Arc::new(Self { handler, load, budgets, authorized, begun, ended, progress, close_mode, task, body_failed })
     }
 
     /// Whether no request is running.
@@ -206,14 +211,17 @@ impl ClientConnection {
             head.extensions.insert(OverTls);
         }
         let id = request_id(&head.headers);
+        let authorized = self.authorized.for_next_request();
         let mut response = if head.headers.len() > HEADERS_MAX {
-            let mut refusal = Response::new(Body::empty());
-            *refusal.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-            refusal
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response()
         } else {
-            let received = IncomingRequest { head, body, id: id.clone(), client, authorized: self.authorized.clone() };
+            let received = IncomingRequest { head, body, id: id.clone(), client, authorized: authorized.clone() };
             self.handler.answer(received).await
         };
+        if response.headers().values().map(HeaderValue::len).sum::<usize>() > RESPONSE_HEADERS_MAX_BYTES {
+            let message = "the answer would repeat an address that is too long: shorten the query or the host name\n";
+            response = (StatusCode::URI_TOO_LONG, message).into_response();
+        }
         let headers = response.headers_mut();
         headers.insert(REQUEST_ID, id);
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -227,7 +235,16 @@ impl ClientConnection {
                 response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
             }
         }
-        Ok(response.map(|body| RunningBody { body, running, has_begun: false, is_framed, _slots: slots }))
+        let counted_for = response.extensions().get::<HasOwnBudget>().is_none().then_some(authorized);
+        Ok(response.map(|body| RunningBody {
+            body,
+            counted_for,
+            unread: None,
+            running,
+            has_begun: false,
+            is_framed,
+            _slots: slots,
+        }))
     }
 }
 
@@ -256,6 +273,10 @@ impl Drop for RunningRequest {
 /// memory has one.
 struct RunningBody {
     body: Body,
+    /// Decides which budget the frames count for. `None` if the body has its own.
+    counted_for: Option<Authorized>,
+    /// The rest of the last frame of `body`.
+    unread: Option<UnreadFrame>,
     running: RunningRequest,
     has_begun: bool,
     /// Whether a client can distinguish the end of the body from the end of the connection.
@@ -264,12 +285,34 @@ struct RunningBody {
     _slots: Option<RequestSlots>,
 }
 
+impl RunningBody {
+    /// hyper polls a body once before it waits for the client, so a body in memory counts from the start.
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let mut unread = match (self.unread.take(), &self.counted_for) {
+            (Some(unread), _) => unread,
+            (None, None) => return Pin::new(&mut self.body).poll_frame(cx),
+            (None, Some(client)) => {
+                let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else { return Poll::Ready(None) };
+                let budgets = &self.running.connection.budgets;
+                let budget = if client.is_signed_in() { &budgets.signed_in } else { &budgets.others };
+                match frame.into_data().and_then(|data| budget.hold(data, client.is_set()).map_err(Frame::data)) {
+                    Ok(unread) => unread,
+                    Err(small) => return Poll::Ready(Some(Ok(small))),
+                }
+            }
+        };
+        let piece = unread.poll_piece(cx).map_ok(Frame::data).map_err(axum::Error::new);
+        self.unread = (!unread.is_sent()).then_some(unread);
+        piece.map(Some)
+    }
+}
+
 impl http_body::Body for RunningBody {
     type Data = Bytes;
     type Error = axum::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        let frame = self.poll_piece(cx);
         if frame.is_ready() {
             // This frame may wait until the client reads. The previous one was sent.
             if self.has_begun {
@@ -284,7 +327,7 @@ impl http_body::Body for RunningBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.unread.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -130,7 +130,7 @@ mod tests {
     use http::Response;
 
     use super::super::connection::RunningRequest;
-    use super::super::{IncomingRequest, RequestHandler};
+    use super::super::{AnswerBudgets, IncomingRequest, RequestHandler};
     use super::*;
     use crate::load::Load;
 
@@ -143,6 +143,10 @@ mod tests {
         }
     }
 
+    fn new_connection() -> Arc<ClientConnection> {
+        ClientConnection::new(Arc::new(EmptyResponse), Load::default(), AnswerBudgets::default())
+    }
+
     fn client(last: u8) -> ClientNetwork {
         std::net::IpAddr::from([192, 0, 2, last]).into()
     }
@@ -152,13 +156,13 @@ mod tests {
         let began = Instant::now();
         let mut connections = OpenConnections::default();
         let mut open = |last| {
-            let connection = ClientConnection::new(Arc::new(EmptyResponse), Load::default());
+            let connection = new_connection();
             connections.add(Arc::clone(&connection), client(last), began);
             connection
         };
         let known = open(1);
         let other = open(2);
-        known.authorized().set();
+        known.authorized().set(true);
         let silent: Vec<_> = (0..2 * unidentified::most()).map(|_| open(1)).collect();
         let kept = silent.iter().filter(|connection| !connection.is_closing()).count();
         assert!(kept <= unidentified::most(), "{kept}");
@@ -169,8 +173,7 @@ mod tests {
     #[test]
     fn connections_that_were_idle_for_longest_are_closed_first() {
         let began = Instant::now();
-        let new = || ClientConnection::new(Arc::new(EmptyResponse), Load::default());
-        let all = [(); 8].map(|()| new());
+        let all = [(); 8].map(|()| new_connection());
         let mut connections = OpenConnections::default();
         // The last connection has been idle for longest.
         for (age, connection) in (0..).zip(&all) {
@@ -186,7 +189,7 @@ mod tests {
     #[test]
     fn a_client_without_credentials_cannot_keep_a_connection_busy() {
         let began = Instant::now();
-        let connection = ClientConnection::new(Arc::new(EmptyResponse), Load::default());
+        let connection = new_connection();
         let _unread = RunningRequest::new(Arc::clone(&connection));
         let mut connections = OpenConnections::default();
         connections.add(Arc::clone(&connection), client(1), began);
@@ -197,8 +200,8 @@ mod tests {
     #[test]
     fn a_connection_whose_client_reads_nothing_is_closed_after_a_while() {
         let began = Instant::now();
-        let connection = ClientConnection::new(Arc::new(EmptyResponse), Load::default());
-        connection.authorized().set();
+        let connection = new_connection();
+        connection.authorized().set(true);
         let _request = RunningRequest::new(Arc::clone(&connection));
         let mut connections = OpenConnections::default();
         connections.add(Arc::clone(&connection), client(1), began);

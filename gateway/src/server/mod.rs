@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `mod.rs` | accepts connections: the pause and the log when none can be accepted, and the wait at shutdown |
 //! | `transport` | what precedes HTTP on a connection: the PROXY protocol, and the TLS handshake |
-//! | `connection` | limits on headers and concurrent HTTP/2 requests; request ids; security headers of every response |
+//! | `connection` | limits on headers of requests and responses, and on concurrent HTTP/2 requests; request ids; security headers of every response |
 //! | `idle` | when an idle or stalled connection is closed, and which go first when file descriptors run out, or when too many clients have not shown who they are |
+//! | `unread_answers` | memory for answers that clients have not read yet, and which ones end when it is short |
 //! | `request` | what a request handler gets (headers, body, request id, client address), and its trait |
 //!
 //! The time after which a connection is idle is `CONNECTION_IDLE` in `proto::domain::limits`.
@@ -14,6 +15,7 @@ mod connection;
 mod idle;
 mod request;
 mod transport;
+mod unread_answers;
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,6 +37,8 @@ use connection::{ClientConnection, CloseMode};
 use idle::OpenConnections;
 pub use request::{Authorized, IncomingRequest, RequestHandler};
 pub use transport::{ListenerTransport, ServerCertificate};
+use unread_answers::AnswerBudgets;
+pub use unread_answers::HasOwnBudget;
 
 /// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -97,6 +101,7 @@ async fn accept_all(
     drain_timeout: Duration,
 ) {
     let mut connections = OpenConnections::default();
+    let budgets = AnswerBudgets::default();
     let tasks = TaskTracker::new();
     let mut failures = AcceptFailures::default();
     let mut checks = tokio::time::interval(limits::CONNECTION_CHECK_INTERVAL);
@@ -112,7 +117,7 @@ async fn accept_all(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let connection = ClientConnection::new(Arc::clone(&handler), load.clone());
+                let connection = ClientConnection::new(Arc::clone(&handler), load.clone(), budgets.clone());
                 // An IPv4 client of an IPv6 listener counts as an IPv4 client.
                 let client = peer.ip().to_canonical();
                 connections.add(Arc::clone(&connection), client.into(), Instant::now());

@@ -25,19 +25,33 @@ pub struct IncomingRequest {
     pub authorized: Authorized,
 }
 
-/// Whether a connection has had an authorized request. If file descriptors run out, the others can be closed even while
-/// they have running requests.
+/// What a client has proved, on its connection and in one request.
 #[derive(Debug, Clone, Default)]
-pub struct Authorized(Arc<AtomicBool>);
+pub struct Authorized {
+    /// Whether the connection has had an authorized request. If file descriptors run out, the others can be closed even
+    /// while they have running requests.
+    connection: Arc<AtomicBool>,
+    /// Per request, because a load balancer sends the requests of many clients over one connection.
+    is_signed_in: Arc<AtomicBool>,
+}
 
 impl Authorized {
-    /// Marks the connection.
-    pub fn set(&self) {
-        self.0.store(true, Ordering::Relaxed);
+    /// Marks the request as authorized: by valid credentials, or as an anonymous pull.
+    pub fn set(&self, is_signed_in: bool) {
+        self.connection.store(true, Ordering::Relaxed);
+        self.is_signed_in.store(is_signed_in, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_signed_in(&self) -> bool {
+        self.is_signed_in.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.connection.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn for_next_request(&self) -> Self {
+        Self { connection: Arc::clone(&self.connection), is_signed_in: Arc::default() }
     }
 }
 

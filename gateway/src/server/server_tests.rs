@@ -198,3 +198,56 @@ async fn only_trusted_proxies_may_name_the_client_by_the_proxy_protocol() {
         served.await.unwrap();
     }
 }
+
+/// Answers with 4 MiB. `/signed-in` stands for a client with a token, and `/redirect` repeats its query.
+struct Large;
+
+#[async_trait]
+impl RequestHandler for Large {
+    async fn answer(&self, request: IncomingRequest) -> Response<Body> {
+        let uri = &request.head.uri;
+        match uri.path() {
+            "/signed-in" => request.authorized.set(true),
+            "/redirect" => {
+                return Response::builder().header("location", uri.query().unwrap()).body(Body::empty()).unwrap();
+            }
+            _ => {}
+        }
+        Response::new(Body::from(vec![7; 4 << 20]))
+    }
+}
+
+/// Requests the targets over one HTTP/2 connection, and reads no body.
+async fn unread_answers(targets: &[&str]) -> Vec<Response<hyper::body::Incoming>> {
+    let (client_end, server_end) = duplex(1 << 16);
+    let listener = Box::new(Waiting(vec![server_end]));
+    let stop = CancellationToken::new();
+    tokio::spawn(serve(listener, ListenerTransport::default(), Arc::new(Large), Load::default(), stop, Duration::ZERO));
+    let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
+    let handshake = client.initial_stream_window_size(16 * 1024).handshake(TokioIo::new(client_end));
+    let (mut client, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    let mut answers = Vec::new();
+    for target in targets {
+        let request = Request::get(format!("http://a{target}")).body(Body::empty()).unwrap();
+        answers.push(client.send_request(request).await.unwrap());
+    }
+    answers
+}
+
+#[tokio::test]
+async fn unread_answers_of_any_handler_end_but_not_for_clients_that_have_signed_in() {
+    let mut targets = ["/page"; 40];
+    targets[0] = "/signed-in";
+    let mut answers = unread_answers(&targets).await;
+    assert!(answers.remove(1).collect().await.is_err(), "it was unread for longest");
+    for answer in [answers.remove(0), answers.pop().unwrap()] {
+        assert_eq!(answer.collect().await.unwrap().to_bytes(), vec![7; 4 << 20]);
+    }
+}
+
+#[tokio::test]
+async fn no_header_repeats_a_long_address() {
+    let answers = unread_answers(&["/redirect?short", &format!("/redirect?{}", "x".repeat(10_000))]).await;
+    assert_eq!([answers[0].status(), answers[1].status()], [200, 414]);
+}

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// `ALLOWED`.
 const LEVELS: &[&[&str]] = &[
     &["load", "expiry", "cache_status", "client_address", "concurrency", "hashing", "log_limit", "loop_detection"],
-    &["buffers", "unread_answers", "steps", "trace_export"],
+    &["buffers", "steps", "trace_export"],
     &[
         "config",
         "metrics",

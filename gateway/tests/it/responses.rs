@@ -380,6 +380,10 @@ async fn unfinished_requests_are_limited_per_client() {
     let signed_in = [("authorization", "Bearer rst_reader")];
     let account = world.request(Method::GET, &manifest("a", "y"), &signed_in).await;
     assert_eq!(account.status, 404, "an account has its own");
+    for path in ["/jwt/auth", "/api/v1/registries"] {
+        let answer = world.request_url(Method::GET, &format!("{}{path}", world.base()), &signed_in).await;
+        assert_eq!(answer.status, 200, "anonymous clients at its address do not keep a token from {path}");
+    }
     world.upstream().release();
     for body in unfinished {
         read(body).await.unwrap();

@@ -9,7 +9,6 @@
 //! | `pages` | all pages, one file for each; their templates are in `templates/` |
 //! | `sign_in` | the pages that begin and end a session |
 //! | `sealed_cookie` | encrypted cookies. That of a session holds the visitor's token for the management API |
-//! | `signed_out` | the sessions that were signed out at this gateway |
 //! | `visit` | what a page gets: the caller, the query, the form; how it answers |
 //! | `browser` | what a request says without a session: address, theme, time zone, cookies |
 //! | `api` | calls to the management API |
@@ -34,7 +33,6 @@ mod progress;
 mod sealed_cookie;
 mod serve;
 mod sign_in;
-mod signed_out;
 mod visit;
 
 pub use serve::WebInterface;

@@ -24,15 +24,8 @@ pub struct SealedCookie {
     lifetime: Duration,
 }
 
-/// Identifies one value of a cookie. A browser cannot change it. Older values sort first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CookieId {
-    pub ends_at: Timestamp,
-    pub nonce: [u8; 12],
-}
-
 pub struct Unsealed {
-    pub id: CookieId,
+    pub ends_at: Timestamp,
     pub content: Secret,
 }
 
@@ -58,7 +51,7 @@ impl SealedCookie {
         let sealed = SealedSecret { key_id: *key_id, nonce: *nonce, ciphertext: ciphertext.to_vec() };
         let content = keyring.open(self.purpose, &sealed).ok()?;
         let (end, content) = content.expose().split_once(' ')?;
-        let id = CookieId { ends_at: Timestamp(end.parse().ok()?), nonce: *nonce };
-        (browser.clock.now < id.ends_at).then(|| Unsealed { id, content: Secret::new(content) })
+        let ends_at = Timestamp(end.parse().ok()?);
+        (browser.clock.now < ends_at).then(|| Unsealed { ends_at, content: Secret::new(content) })
     }
 }

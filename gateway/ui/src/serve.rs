@@ -15,20 +15,24 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use roadstead_gateway::Backend;
 use roadstead_gateway::api::Caller;
 use roadstead_gateway::server::{IncomingRequest, RequestHandler};
+use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::domain::time::Timestamp;
 use tower::ServiceExt as _;
 
 use crate::api::Api;
 use crate::browser::{Browser, THEME, local_target};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::sealed_cookie::{CookieId, SESSION};
+use crate::sealed_cookie::SESSION;
 use crate::sign_in::{self, SignInLink};
-use crate::signed_out::SignedOut;
 use crate::visit::Visit;
 use crate::{assets, layout, pages};
 
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+const NO_METADATA: &str =
+    "The session cannot be checked, because no metadata node answers. Run “roadstead cluster status”.";
 
 /// The largest forms hold certificate authorities or a list of images.
 const FORM_MAX: usize = 256 * 1024;
@@ -41,7 +45,6 @@ const THEME_LIFETIME: Duration = Duration::from_secs(400 * 24 * 3600);
 pub struct WebInterface {
     backend: Backend,
     router: Router,
-    signed_out: Arc<SignedOut>,
 }
 
 impl WebInterface {
@@ -51,10 +54,9 @@ impl WebInterface {
 
     /// The lifetime of the link begins now.
     pub fn with_link(backend: Backend, link: Option<SignInLink>) -> Self {
-        let signed_out = Arc::new(SignedOut::default());
-        let sign_in = sign_in::routes(link, &backend, Arc::clone(&signed_out));
+        let sign_in = sign_in::routes(link, &backend);
         let router = pages::routes(&backend).merge(sign_in).route("/ui/theme", axum::routing::post(set_theme));
-        Self { backend, signed_out, router: router.fallback(|_: Visit| async { PageError::not_found() }) }
+        Self { backend, router: router.fallback(|_: Visit| async { PageError::not_found() }) }
     }
 
     async fn respond(&self, request: IncomingRequest) -> Response {
@@ -75,14 +77,8 @@ impl WebInterface {
 
         let browser = Arc::new(browser);
         let caller = signed_in.as_ref().map(|(_, caller, _)| caller.clone());
-        if let Some((api, caller, session)) = signed_in {
-            head.extensions.insert(Visit {
-                api,
-                caller,
-                browser: Arc::clone(&browser),
-                session,
-                signed_out: Arc::clone(&self.signed_out),
-            });
+        if let Some((api, caller, session_ends_at)) = signed_in {
+            head.extensions.insert(Visit { api, caller, browser: Arc::clone(&browser), session_ends_at });
         }
         head.extensions.insert(api);
         head.extensions.insert(Arc::clone(&browser));
@@ -106,22 +102,13 @@ impl WebInterface {
         head: &Parts,
         body: Body,
         browser: &mut Browser,
-    ) -> Result<Option<(Api, Caller, CookieId)>> {
+    ) -> Result<Option<(Api, Caller, Timestamp)>> {
         let is_form = head.method != Method::GET && head.method != Method::HEAD;
         if is_form && !is_same_origin(&head.headers, &browser.base_url) {
             let message = format!("Only the pages of {} may send this form. Nothing was changed.", browser.base_url);
             return Err(PageError::new(StatusCode::FORBIDDEN, message));
         }
-        let mut signed_in = None;
-        if let Some(session) = SESSION.get(&self.backend.keyring, browser) {
-            let api = api.clone().with_token(&session.content);
-            match api.get::<Caller>("/api/v1/whoami").await {
-                Ok(caller) if self.signed_out.contains(&caller, session.id) => {}
-                Ok(caller) => signed_in = Some((api, caller, session.id)),
-                Err(error) if error.status == StatusCode::UNAUTHORIZED => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let signed_in = self.session(api, browser).await?;
         if is_form {
             let limit = if signed_in.is_some() { FORM_MAX } else { PUBLIC_FORM_MAX };
             let Ok(Ok(form)) = tokio::time::timeout(FORM_TIMEOUT, axum::body::to_bytes(body, limit)).await else {
@@ -131,6 +118,25 @@ impl WebInterface {
             browser.form = Fields::parse(&form);
         }
         Ok(signed_in)
+    }
+
+    /// `None` if the request has no session, or one that has ended.
+    async fn session(&self, api: &Api, browser: &Browser) -> Result<Option<(Api, Caller, Timestamp)>> {
+        let Some(cookie) = SESSION.get(&self.backend.keyring, browser) else { return Ok(None) };
+        let Some((token_id, token)) = cookie.content.expose().split_once(' ') else { return Ok(None) };
+        let api = api.clone().with_token(&Secret::new(token));
+        let caller: Caller = match api.get("/api/v1/whoami").await {
+            Err(error) if error.status == StatusCode::UNAUTHORIZED => return Ok(None),
+            caller => caller?,
+        };
+        let has_ended = match self.backend.sessions.is_signed_out(&caller, cookie.ends_at).await {
+            // A revoked token can be created again with the same value.
+            Ok(is_signed_out) => is_signed_out || caller.token_id != token_id.parse().ok(),
+            // The browser can still delete its cookie.
+            Err(_) if browser.uri.path() == sign_in::SIGN_OUT => false,
+            Err(_) => return Err(PageError::new(StatusCode::SERVICE_UNAVAILABLE, NO_METADATA)),
+        };
+        Ok((!has_ended).then_some((api, caller, cookie.ends_at)))
     }
 }
 

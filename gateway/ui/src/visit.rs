@@ -12,6 +12,7 @@ use http::header::{CONTENT_DISPOSITION, SET_COOKIE};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use roadstead_gateway::api::{Caller, FullRegistry, FullUpstream, Group, Role};
+use roadstead_proto::domain::time::Timestamp;
 
 use crate::api::Api;
 use crate::browser::{Browser, NOTICE};
@@ -19,8 +20,6 @@ use crate::components::Question;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::layout;
-use crate::sealed_cookie::CookieId;
-use crate::signed_out::SignedOut;
 
 /// Browsers drop a cookie above 4 KiB.
 const NOTICE_CHARACTERS_MAX: usize = 300;
@@ -31,8 +30,7 @@ pub struct Visit {
     pub api: Api,
     pub caller: Caller,
     pub browser: Arc<Browser>,
-    pub session: CookieId,
-    pub signed_out: Arc<SignedOut>,
+    pub session_ends_at: Timestamp,
 }
 
 impl Deref for Visit {
@@ -52,11 +50,6 @@ impl<S: Sync> FromRequestParts<S> for Visit {
 }
 
 impl Visit {
-    /// Whether the visitor has signed out since the request began.
-    pub fn is_signed_out(&self) -> bool {
-        self.signed_out.contains(&self.caller, self.session)
-    }
-
     pub fn is_admin(&self) -> bool {
         self.caller.role == Role::Admin
     }

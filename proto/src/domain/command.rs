@@ -114,6 +114,13 @@ pub enum Command {
     PutToken(PutToken),
     /// Replaces the admin token, and everything issued for it. Refused for a hash that was the admin token before.
     SetAdminToken(TokenHash),
+    /// Ends a session of the web interface. May be repeated.
+    SignOut {
+        /// The token or person that signed in.
+        owner: String,
+        /// When the session expires. It tells the sessions of an owner apart.
+        ends_at: Timestamp,
+    },
     CreateToken(CreateToken),
     /// Removes a token. The token, and everything issued for it, is no longer accepted.
     RevokeToken(TokenId),

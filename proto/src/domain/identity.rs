@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use url::Url;
 
+use super::epoch::Revision;
 use super::limits;
 use super::pattern::{Pattern, Specificity};
 use super::principal::Role;
@@ -171,6 +172,8 @@ pub struct ClaimRuleSettings {
 pub struct ClaimRule {
     pub id: ClaimRuleId,
     pub settings: ClaimRuleSettings,
+    /// The last change of what a job or person has to prove: the claims, or the provider's issuer, audience or keys.
+    pub admission: Revision,
     /// When it was created.
     pub created_at: Timestamp,
     /// When its settings last changed.
@@ -224,6 +227,8 @@ pub struct GitLabInstance {
     pub url: WebUrl,
     /// Groups and roles of its projects.
     pub rules: ProjectRules,
+    /// The last change of the URL.
+    pub admission: Revision,
     /// When it last changed.
     pub updated_at: Timestamp,
 }

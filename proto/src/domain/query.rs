@@ -42,6 +42,11 @@ pub enum Query {
         upstream: UpstreamId,
         repository: RepositoryName,
     },
+    /// Whether a session of the web interface was ended by `Command::SignOut`.
+    IsSignedOut {
+        owner: String,
+        ends_at: Timestamp,
+    },
     /// Location, content access and descriptors of a digest.
     Content(ContentQuery),
     /// How often an entry was downloaded.
@@ -81,6 +86,7 @@ pub enum QueryResponse {
     /// As last recorded. An entry of an earlier epoch only shows that the upstream delivered the tag once.
     TagEntry(Option<TagEntry>),
     DeliveredFrom(bool),
+    IsSignedOut(bool),
     Content(ContentView),
     Usage(Option<Usage>),
     Entries(EntryPage),

@@ -46,6 +46,7 @@ use crate::domain::query::{
 };
 use crate::domain::registry::{GroupId, RegionId, UpstreamId};
 use crate::domain::story::{FoundStories, StoryQuery};
+use crate::domain::time::Timestamp;
 use crate::domain::traffic::{TrafficQuery, TrafficSums};
 pub use error::MetaError;
 pub use watch::{ChangeFeed, Watch};
@@ -140,6 +141,11 @@ pub trait MetaStore: Send + Sync + 'static {
     /// The tokens of a group, or of all groups, and when they were last used.
     async fn tokens(&self, group: Option<GroupId>, consistency: Consistency) -> Result<Vec<TokenView>, MetaError> {
         expect!(QueryResponse::Tokens, self.read(Query::Tokens(group), consistency).await?)
+    }
+
+    /// Whether a session of the web interface was signed out, as far as the nearest member knows.
+    async fn is_signed_out(&self, owner: String, ends_at: Timestamp) -> Result<bool, MetaError> {
+        expect!(QueryResponse::IsSignedOut, self.read(Query::IsSignedOut { owner, ends_at }, Consistency::Local).await?)
     }
 
     /// The stories of failed and slow requests.

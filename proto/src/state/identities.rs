@@ -39,6 +39,18 @@ pub(super) fn put_provider(
     let provider = IdentityProvider { id, settings: settings.clone(), created_at, updated_at: now };
     quota::check(context, None, before.as_ref(), &provider)?;
     store(context.rows, Table::IdentityProviders, &id_key(id.0), &provider)?;
+    let proof = |of: &ProviderSettings| (of.issuer.clone(), of.audience.clone(), of.jwks.clone());
+    if before.is_some_and(|before| proof(&before.settings) != proof(settings)) {
+        let rules: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
+        for rule in rules.into_iter().filter(|rule| rule.settings.provider == id) {
+            store(
+                context.rows,
+                Table::ClaimRules,
+                &id_key(rule.id.0),
+                &ClaimRule { admission: context.revision, ..rule },
+            )?;
+        }
+    }
     context.configuration_changed();
     Ok(Outcome::IdentityProviderPut(id))
 }
@@ -81,7 +93,11 @@ pub(super) fn put_rule(
             (ClaimRuleId(context.counters.last_claim_rule), now)
         }
     };
-    let rule = ClaimRule { id, settings: settings.clone(), created_at, updated_at: now };
+    let is_same = |before: &&ClaimRule| {
+        (before.settings.provider, &before.settings.claims) == (settings.provider, &settings.claims)
+    };
+    let admission = before.as_ref().filter(is_same).map_or(context.revision, |before| before.admission);
+    let rule = ClaimRule { id, settings: settings.clone(), admission, created_at, updated_at: now };
     quota::check(context, None, before.as_ref(), &rule)?;
     store(context.rows, Table::ClaimRules, &id_key(id.0), &rule)?;
     context.configuration_changed();
@@ -99,8 +115,11 @@ pub(super) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
     for rule in rules.as_slice() {
         context.check_group(rule.group)?;
     }
-    let instance = GitLabInstance { url: url.clone(), rules: rules.clone(), updated_at: context.counters.now };
-    let before = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
+    let before: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
+    let admission =
+        before.as_ref().filter(|before| before.url == *url).map_or(context.revision, |before| before.admission);
+    let instance =
+        GitLabInstance { url: url.clone(), rules: rules.clone(), admission, updated_at: context.counters.now };
     quota::check(context, None, before.as_ref(), &instance)?;
     store(context.rows, Table::GitLab, table::GITLAB_KEY, &instance)?;
     context.configuration_changed();

@@ -12,6 +12,7 @@
 //! | `upstreams` | create, change, delete, purge an upstream: duplicates, concurrent edits, which edits void its cache |
 //! | `links` | the order of a registry's upstreams: add, move, remove; refuses upstreams of other groups, and anonymous pulls from them |
 //! | `tokens` | create, replace, revoke a token: unique name and hash; when it was last used; refuses former admin tokens |
+//! | `sign_outs` | the sessions of the web interface that were signed out; how many rows a token or person gets |
 //! | `signing_keys` | add and retire keys that sign JWTs; removes keys that were retired long ago |
 //! | `identities` | store identity providers, claim rules and the GitLab instance: unique names, maximum numbers |
 //! | `cleanup` | which gateway runs a cleanup, when another one takes over, which unused entries are deleted |
@@ -64,6 +65,7 @@ pub mod read;
 mod references;
 mod registries;
 pub mod rows;
+mod sign_outs;
 mod signing_keys;
 mod stories;
 mod sweep;
@@ -215,6 +217,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::Unlink(id) => links::delete(context, *id),
         Command::PutToken(token) => tokens::put(context, token),
         Command::SetAdminToken(hash) => tokens::set_admin(context, *hash),
+        Command::SignOut { owner, ends_at } => sign_outs::add(context, owner, *ends_at),
         Command::CreateToken(create) => tokens::create(context, create),
         Command::RevokeToken(id) => tokens::revoke(context, *id),
         Command::RecordTokenUses(uses) => tokens::record_uses(context, uses),

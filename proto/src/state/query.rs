@@ -2,7 +2,7 @@
 
 use super::rows::{Rows, RowsError};
 use super::table::{self, Table};
-use super::{preview, read, stories};
+use super::{preview, read, sign_outs, stories};
 use crate::domain::epoch::Revision;
 use crate::domain::query::{Query, QueryResponse};
 
@@ -19,6 +19,7 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
             let has_any = |table| Ok::<_, RowsError>(!rows.scan(table, &prefix, None, 1)?.is_empty());
             QueryResponse::DeliveredFrom(has_any(Table::Tags)? || has_any(Table::ContentAccess)?)
         }
+        Query::IsSignedOut { owner, ends_at } => QueryResponse::IsSignedOut(sign_outs::contain(rows, owner, *ends_at)?),
         Query::Content(query) => QueryResponse::Content(read::content(rows, query, revision)?),
         Query::Usage(entry) => QueryResponse::Usage(read::usage(rows, entry)?),
         Query::Entries(query) => QueryResponse::Entries(read::entries(rows, query)?),

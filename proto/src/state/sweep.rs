@@ -38,12 +38,13 @@ const RESERVED_TAG_KEPT: Duration = DAY.saturating_mul(400);
 const UNCACHED_USE_KEPT: Duration = DAY;
 
 /// In the order in which they are examined: routes and uses become obsolete with their tag.
-const TABLES: [Table; 14] = [
+const TABLES: [Table; 15] = [
     Table::DailyUses,
     Table::DayRows,
     Table::DailyTraffic,
     Table::RecentTraffic,
     Table::Tokens,
+    Table::SignOuts,
     Table::EntryCounts,
     Table::Purges,
     Table::Tags,
@@ -178,6 +179,7 @@ impl Sweep {
                 }
                 is_obsolete
             }
+            Table::SignOuts => key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0),
             Table::EntryCounts => !exists(context, Table::Upstreams, key)?,
             Table::Purges => {
                 let purge: Purge = decode(value)?;

@@ -68,6 +68,7 @@ conversions! {
         [Command::PutToken(PutToken { name, hash, group, role, expires_at })] =
             PutToken { name, hash, group, role, expires_at },
         [Command::SetAdminToken(hash)] = SetAdminToken { hash },
+        [Command::SignOut { owner, ends_at }] = SignOut { owner, ends_at },
         [Command::RevokeToken(id)] = RevokeToken { id },
         [Command::RecordTokenUses(uses)] = RecordTokenUses { uses },
         [Command::AddSigningKey { sealed, public, newest }] = AddSigningKey { sealed, public, newest },

@@ -3,6 +3,7 @@
 use super::codec::{DecodeError, Record};
 use super::fields::{required, role_from, role_to};
 use super::pb::meta::v1 as pb;
+use crate::domain::epoch::Revision;
 use crate::domain::identity::{
     Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProjectRule, ProjectRules,
     ProviderKind, ProviderSettings, WebUrl,
@@ -113,6 +114,7 @@ impl Record for ClaimRule {
     fn to_message(&self) -> pb::ClaimRule {
         pb::ClaimRule {
             id: self.id.0,
+            admission: self.admission.0,
             settings: Some(self.settings.to_message()),
             created_at: self.created_at.0,
             updated_at: self.updated_at.0,
@@ -122,6 +124,7 @@ impl Record for ClaimRule {
     fn from_message(m: pb::ClaimRule) -> Result<Self, DecodeError> {
         Ok(Self {
             id: ClaimRuleId(m.id),
+            admission: Revision(m.admission),
             settings: ClaimRuleSettings::from_message(required(m.settings, "ClaimRule", "settings")?)?,
             created_at: Timestamp(m.created_at),
             updated_at: Timestamp(m.updated_at),
@@ -162,6 +165,7 @@ impl Record for GitLabInstance {
         pb::GitLabInstance {
             url: self.url.as_str().to_owned(),
             rules: project_rules_to(&self.rules),
+            admission: self.admission.0,
             updated_at: self.updated_at.0,
         }
     }
@@ -170,6 +174,7 @@ impl Record for GitLabInstance {
         Ok(Self {
             url: url(&m.url, "GitLabInstance")?,
             rules: project_rules_from(m.rules)?,
+            admission: Revision(m.admission),
             updated_at: Timestamp(m.updated_at),
         })
     }

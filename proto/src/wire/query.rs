@@ -22,6 +22,7 @@ use crate::domain::query::{
     UpstreamContent, UsagePage, UsageQuery,
 };
 use crate::domain::registry::{Group, GroupId, Link, Registry, RegistryId, UpstreamId};
+use crate::domain::time::Timestamp;
 use crate::domain::traffic::{TrafficQuery, TrafficSums};
 use crate::domain::upstream::Upstream;
 
@@ -49,6 +50,9 @@ impl Record for ReadRequest {
                 upstream: upstream.0,
                 repository: repository.as_str().to_owned(),
             }),
+            Query::IsSignedOut { owner, ends_at } => {
+                Pb::IsSignedOut(pb::SignOut { owner: owner.clone(), ends_at: ends_at.0 })
+            }
             Query::Content(query) => Pb::Content(query.to_message()),
             Query::Usage(entry) => Pb::Usage(entry_to(entry)),
             Query::Entries(query) => Pb::Entries(query.to_message()),
@@ -84,6 +88,7 @@ impl Record for ReadRequest {
                 upstream: UpstreamId(m.upstream),
                 repository: repository(&m.repository, "DeliveredFromQuery")?,
             },
+            Pb::IsSignedOut(m) => Query::IsSignedOut { owner: m.owner, ends_at: Timestamp(m.ends_at) },
             Pb::Content(m) => Query::Content(ContentQuery::from_message(m)?),
             Pb::Usage(m) => Query::Usage(entry_from(Some(m))?),
             Pb::Entries(m) => Query::Entries(EntryQuery::from_message(m)?),
@@ -119,6 +124,7 @@ impl Record for QueryResponse {
             Self::Tag(view) => Pb::Tag(view.to_message()),
             Self::TagEntry(entry) => Pb::TagEntry(pb::TagEntryView { entry: entry.as_ref().map(Record::to_message) }),
             Self::DeliveredFrom(delivered_from) => Pb::DeliveredFrom(*delivered_from),
+            Self::IsSignedOut(is_signed_out) => Pb::IsSignedOut(*is_signed_out),
             Self::Content(view) => Pb::Content(view.to_message()),
             Self::Usage(usage) => Pb::Usage(pb::UsageView { usage: usage.as_ref().map(Record::to_message) }),
             Self::Entries(page) => Pb::Entries(page.to_message()),
@@ -144,6 +150,7 @@ impl Record for QueryResponse {
             Pb::Configuration(m) => Self::Configuration(Configuration::from_message(m)?),
             Pb::Tag(m) => Self::Tag(TagView::from_message(m)?),
             Pb::TagEntry(m) => Self::TagEntry(optional(m.entry)?),
+            Pb::IsSignedOut(is_signed_out) => Self::IsSignedOut(is_signed_out),
             Pb::DeliveredFrom(delivered_from) => Self::DeliveredFrom(delivered_from),
             Pb::Content(m) => Self::Content(ContentView::from_message(m)?),
             Pb::Usage(m) => Self::Usage(optional(m.usage)?),

@@ -108,6 +108,7 @@ fn table_numbers() {
             (56, "group usage"),
             (57, "admin tokens"),
             (58, "sweep"),
+            (59, "sign-outs"),
             (67, "time repair"),
             (70, "stories"),
             (71, "story space"),
@@ -476,10 +477,15 @@ fn rows_of_access_usage_and_cleanups() {
     assert_encoding(&policy, "0801120a0801101e180720012801180220032a0908011002180322016630043805");
     let provider = IdentityProvider { id: IdentityProviderId(1), settings: provider(), created_at, updated_at };
     assert_encoding(&provider, "0801121e0a016110031a0968747470733a2f2f622201632a0968747470733a2f2f6418042005");
-    let rule = ClaimRule { id: ClaimRuleId(1), settings: claim_rule(), created_at, updated_at };
-    assert_encoding(&rule, "0801120f080112070a01611202622a1802200118042005");
-    let gitlab = GitLabInstance { url: "https://b".parse().unwrap(), rules: project_rules(), updated_at };
-    assert_encoding(&gitlab, "0a0968747470733a2f2f62120a0a04612f2a2a100218011805");
+    let rule = ClaimRule { id: ClaimRuleId(1), settings: claim_rule(), admission: Revision(6), created_at, updated_at };
+    assert_encoding(&rule, "0801120f080112070a01611202622a18022001180420052806");
+    let gitlab = GitLabInstance {
+        url: "https://b".parse().unwrap(),
+        rules: project_rules(),
+        admission: Revision(6),
+        updated_at,
+    };
+    assert_encoding(&gitlab, "0a0968747470733a2f2f62120a0a04612f2a2a1002180118052006");
 }
 
 /// Settings that were written before rules existed have none.
@@ -613,6 +619,7 @@ fn commands_of_the_management_api() {
             Command::CreateToken(token),
             "ea012b0a016e12200808080808080808080808080808080808080808080808080808080808080808180120022809",
         ),
+        (Command::SignOut { owner: "7".to_owned(), ends_at: Timestamp(2) }, "920d050a01371002"),
         (Command::RevokeToken(TokenId(1)), "f201020801"),
         (
             Command::RecordStories(vec![Story::sample("a", Timestamp(1))]),

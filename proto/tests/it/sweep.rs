@@ -13,9 +13,12 @@ use roadstead_proto::domain::limits;
 use roadstead_proto::domain::media::MediaType;
 use roadstead_proto::domain::outcome::Outcome;
 use roadstead_proto::domain::principal::{Role, TokenHash};
+use roadstead_proto::domain::query::{Query, QueryResponse};
 use roadstead_proto::domain::refusal::Refusal;
 use roadstead_proto::domain::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::domain::story::Story;
+use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::state::query;
 use roadstead_proto::state::read;
 use roadstead_proto::state::rows::RowsMut as _;
 use roadstead_proto::state::table::{self, Table};
@@ -150,6 +153,25 @@ fn all_old_usage_statistics_are_removed_without_further_pulls() {
     }
     world.sweep_after_days(limits::DAILY_KEPT_DAYS - 1);
     assert_eq!((world.rows_in(Table::DailyUses), world.rows_in(Table::DayRows)), (7, 2));
+}
+
+#[test]
+fn sign_outs_take_few_rows_and_hold_until_their_sessions_expire() {
+    let (mut world, ..) = World::with_upstreams([]);
+    let began = world.now.0;
+    let session = |owner: &str, number: u64| (owner.to_owned(), Timestamp(began + number));
+    for (owner, ends_at) in (3..1000).map(|number| session("eve", number)).chain([session("ada", 2)]) {
+        assert_eq!(world.apply(Command::SignOut { owner, ends_at }).changes, [], "no gateway loads the configuration");
+    }
+    let is_signed_out = |(owner, ends_at)| {
+        let response = query::run(&world.rows, &Query::IsSignedOut { owner, ends_at }, world.revision);
+        response.unwrap() == QueryResponse::IsSignedOut(true)
+    };
+    assert!(is_signed_out(session("ada", 2)) && (3..1000).all(|number| is_signed_out(session("eve", number))));
+    assert!(!is_signed_out(session("ada", 1)) && !is_signed_out(session("eve", 1000)));
+    assert_eq!(world.rows_in(Table::SignOuts), 33);
+    world.sweep_after_days(2);
+    assert_eq!(world.rows_in(Table::SignOuts), 0);
 }
 
 #[test]

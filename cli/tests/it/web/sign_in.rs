@@ -83,6 +83,65 @@ async fn a_person_has_the_role_of_the_claim_rule_until_its_claims_change() {
     assert!(visitor.open(PAGE).await.html.contains("ada@example.com (reader)"));
     api(&world, &roadstead, Method::PUT, "claim_rules/1", rule("security", "admin")).await;
     assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"));
+    api(&world, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
+    assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"), "the session stays ended");
+}
+
+async fn person(world: &World, issuer: &Issuer, roadstead: &Roadstead, sub: &str) -> Visitor {
+    let mut visitor = stranger(world, roadstead);
+    let claims = json!({"sub": sub, "preferred_username": "ada", "groups": ["platform"]});
+    let callback = issuer.authorize(&begin(&mut visitor).await, claims);
+    follow(visitor.request(Method::GET, &callback), &mut visitor).await;
+    visitor
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_stays_ended_when_the_change_of_its_provider_is_undone() {
+    let (world, issuer, roadstead) = with_provider().await;
+    let visitor = person(&world, &issuer, &roadstead, "1").await;
+    for (audience, status) in [(CLIENT_ID, 200), ("other", 303), (CLIENT_ID, 303)] {
+        let provider = json!({"name": "Renamed", "kind": "generic", "issuer": issuer.url, "audience": audience});
+        api(&world, &roadstead, Method::PUT, "identity_providers/1", provider).await;
+        assert_eq!(visitor.open(PAGE).await.status, status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_with_the_name_of_another_ends_no_session_of_that_one() {
+    let (world, issuer, roadstead) = with_provider().await;
+    let ada = person(&world, &issuer, &roadstead, "1").await;
+    for _ in 0..33 {
+        person(&world, &issuer, &roadstead, "2").await.send("/ui/sign-out", &[]).await;
+    }
+    assert_eq!(ada.open(PAGE).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_log_has_each_sign_in_and_tells_people_of_one_name_apart() {
+    let (world, issuer, roadstead) = with_provider().await;
+    person(&world, &issuer, &roadstead, "1").await;
+    person(&world, &issuer, &roadstead, "2").await;
+    Visitor::admin(&world, &roadstead).await;
+    // The stop writes all records.
+    roadstead.stop();
+    let records = api(&world, &start_with(&world, &issuer), Method::GET, "audit?kind=change", json!({})).await;
+    let sign_ins = records.as_array().unwrap().iter().filter(|record| record["action"] == "sign_in");
+    let principals: Vec<_> = sign_ins.map(|record| &record["principal"]).collect();
+    let ada = |sub| json!({"kind": "person", "id": null, "name": "ada", "subject": format!("{sub} at {}", issuer.url)});
+    assert_eq!(principals, [&json!({"kind": "token", "id": 1, "name": "admin"}), &ada(2), &ada(1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_stays_ended_when_its_revoked_token_is_created_again() {
+    const TOKEN: &str = "rst_0123456789abcdef0123456789abcdef";
+    let world = World::new().await;
+    let roadstead = world.start();
+    let token = json!({"name": "ci", "group_id": 1, "role": "reader", "token": TOKEN});
+    let created = api(&world, &roadstead, Method::POST, "tokens", token.clone()).await;
+    let visitor = Visitor::sign_in(&world, &roadstead, TOKEN).await;
+    api(&world, &roadstead, Method::DELETE, &format!("tokens/{}", created["id"]), json!({})).await;
+    api(&world, &roadstead, Method::POST, "tokens", token).await;
+    assert_eq!(visitor.open(PAGE).await.status, 303);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,4 +230,14 @@ async fn a_copy_of_the_cookie_is_refused_after_sign_out() {
     assert_eq!(visitor.send("/ui/sign-out", &[]).await.location, "/ui/sign-in");
     assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"));
     assert_eq!(colleague.open(PAGE).await.status, 200);
+
+    roadstead.stop();
+    let roadstead = world.start();
+    for (visitor, status) in [(visitor, 303), (colleague, 200)] {
+        assert_eq!(
+            Visitor { url: roadstead.url.clone(), ..visitor }.open(PAGE).await.status,
+            status,
+            "after a restart"
+        );
+    }
 }

@@ -83,12 +83,15 @@ mod tests {
     use roadstead_proto::domain::time::Timestamp;
     use serde_json::json;
 
+    use roadstead_proto::domain::epoch::Revision;
+
     use super::*;
 
     fn rule(id: u64, claims: &[(&str, &str)]) -> ClaimRule {
         let claim = |(name, value): &(&str, &str)| Claim { name: name.parse().unwrap(), value: value.parse().unwrap() };
         ClaimRule {
             id: ClaimRuleId(id),
+            admission: Revision(1),
             settings: ClaimRuleSettings {
                 provider: IdentityProviderId(1),
                 claims: RequiredClaims::new(claims.iter().map(claim).collect()).unwrap(),

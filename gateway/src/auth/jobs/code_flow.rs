@@ -28,7 +28,7 @@ use super::claims::{self, Claims};
 use super::discovery::Discovery;
 use super::oidc::{IdTokenError, IdTokens};
 use super::request::{self, ProviderError, ProviderErrorKind};
-use crate::auth::jwt::{JwtGrant, Subject};
+use crate::auth::jwt::{Admission, JwtGrant, Subject};
 use crate::config::OidcClient;
 use crate::meta::snapshot::Snapshot;
 use crate::upstream::HttpExchange;
@@ -38,6 +38,8 @@ const ENDPOINTS_VALIDITY: Duration = Duration::from_secs(3600);
 const TOKEN_REQUESTS_MAX: usize = 16;
 /// In characters. The name is part of the session cookie, which browsers limit to 4 KiB.
 const NAME_MAX: usize = 100;
+/// In bytes (section 2).
+const SUB_MAX: usize = 255;
 /// Claims that differ with every token or say nothing about the person.
 const PROTOCOL_CLAIMS: [&str; 12] =
     ["iss", "aud", "azp", "exp", "iat", "nbf", "jti", "sid", "nonce", "auth_time", "at_hash", "c_hash"];
@@ -152,13 +154,13 @@ impl CodeFlow {
             IdTokenError::NoKeys(error) => SignInError::Unavailable(error.to_string()),
             IdTokenError::NoRule(name) => SignInError::NoRule { name, claims: Vec::new() },
         })?;
-        let name = person_name(&claims, &attempt.nonce, &self.client.id)?;
+        let (sub, name) = person(&claims, &attempt.nonce, &self.client.id)?;
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
         let Some(rule) = claims::most_specific(rules, &claims) else {
             return Err(SignInError::NoRule { name, claims: listed(&claims) });
         };
-        let admission = snapshot.admissions.get(&Some(rule.id)).copied();
-        Ok(JwtGrant { subject: Subject::Person(rule.id.0), admission, name, scopes: None })
+        let subject = Subject::Person(rule.id.0, format!("{sub} at {}", provider.settings.issuer));
+        Ok(JwtGrant { subject, admission: Some(Admission(rule.admission.0)), name, scopes: None })
     }
 
     /// Holds the lock during a discovery, so that there is only one at a time.
@@ -235,8 +237,9 @@ fn token_request(client: &OidcClient, is_secret_in_form: bool, attempt: &Attempt
     (headers, form.finish())
 }
 
-/// Checks that a token was issued for this attempt (section 3.1.3.7). Returns the name for logs and audit records.
-fn person_name(claims: &Claims, nonce: &str, client_id: &str) -> Result<String, SignInError> {
+/// Checks that a token was issued for this attempt (section 3.1.3.7). Returns `sub`, which identifies the person (section
+/// 5.7), and a name to display.
+fn person<'a>(claims: &'a Claims, nonce: &str, client_id: &str) -> Result<(&'a str, String), SignInError> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let refused = |reason: &str| SignInError::IdToken(reason.to_owned());
     if text("nonce") != Some(nonce) {
@@ -245,10 +248,11 @@ fn person_name(claims: &Claims, nonce: &str, client_id: &str) -> Result<String, 
     if text("azp").is_some_and(|party| party != client_id) {
         return Err(refused("it was issued to another client"));
     }
-    let subject = text("sub").ok_or_else(|| refused("it has no subject"))?;
+    let subject = text("sub").filter(|sub| sub.len() <= SUB_MAX && !sub.contains(char::is_control));
+    let subject = subject.ok_or_else(|| refused("it has no valid subject"))?;
     let is_unverified = claims.get("email_verified").is_some_and(|value| value == false || value == "false");
     let email = text("email").filter(|_| !is_unverified);
-    Ok(displayed(email.or_else(|| text("preferred_username")).unwrap_or(subject)))
+    Ok((subject, displayed(email.or_else(|| text("preferred_username")).unwrap_or(subject))))
 }
 
 fn displayed(text: &str) -> String {
@@ -283,7 +287,8 @@ mod tests {
             (json!({"sub": "7"}), None),
             (json!({"nonce": "n"}), None),
         ] {
-            assert_eq!(person_name(claims.as_object().unwrap(), "n", "web").ok().as_deref(), expected, "{claims}");
+            let name = person(claims.as_object().unwrap(), "n", "web").ok().map(|(_, name)| name);
+            assert_eq!(name.as_deref(), expected, "{claims}");
         }
     }
 

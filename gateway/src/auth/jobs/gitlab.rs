@@ -58,6 +58,8 @@ type JobTokenKey = (WebUrl, TokenHash);
 pub(super) struct GitLabJobs {
     exchange: Arc<dyn HttpExchange>,
     cache: Cache<JobTokenKey, (JobLookup, Monotonic)>,
+    /// The answers for unknown tokens. Separate, so that invented tokens displace no confirmed job.
+    unknown: Cache<JobTokenKey, (JobLookup, Monotonic)>,
     lookups: SingleFlight<JobTokenKey, Result<JobLookup, ProviderError>>,
     /// Concurrent requests to GitLab, by client: invented tokens from some clients do not delay the jobs of others.
     limits: ConcurrencyLimits<ClientNetwork>,
@@ -68,6 +70,7 @@ impl GitLabJobs {
         Self {
             exchange,
             cache: Cache::new(JOBS_IN_MEMORY),
+            unknown: Cache::new(JOBS_IN_MEMORY),
             lookups: SingleFlight::default(),
             limits: ConcurrencyLimits::new(CONCURRENT_JOB_REQUESTS, CONCURRENT_JOB_REQUESTS),
         }
@@ -98,7 +101,7 @@ impl GitLabJobs {
         now: Monotonic,
     ) -> Result<JobLookup, ProviderError> {
         let key = (instance.clone(), TokenHash::of(token.expose()));
-        let cached = self.cache.get(&key);
+        let cached = self.cache.get(&key).or_else(|| self.unknown.get(&key));
         if let Some((job, at)) = &cached
             && is_fresh(job, *at, now)
         {
@@ -107,19 +110,22 @@ impl GitLabJobs {
         let exchange = Arc::clone(&self.exchange);
         let limits = self.limits.clone();
         let cache = self.cache.clone();
+        let unknown = self.unknown.clone();
         let cache_key = key.clone();
         let token = token.clone();
         // Dropped when the client disconnects. A request that has not been sent by then is not sent.
         let waiting = Arc::new(());
         let client = JobRequester { network: client.into(), waiting: Arc::downgrade(&waiting) };
         let request = move || async move {
-            if let Some((job, at)) = cache.get(&cache_key)
+            if let Some((job, at)) = cache.get(&cache_key).or_else(|| unknown.get(&cache_key))
                 && is_fresh(&job, at, now)
             {
                 return Ok(job);
             }
             let job = request_limited(&limits, &client, &*exchange, &cache_key.0, &token).await?;
-            cache.insert(cache_key, (job.clone(), now));
+            let (answers, others) = if job.is_some() { (cache, unknown) } else { (unknown, cache) };
+            others.remove(&cache_key);
+            answers.insert(cache_key, (job.clone(), now));
             Ok(job)
         };
         let stale = cached.filter(|(job, at)| job.is_some() && now.since(*at) < JOB_STALE_IF_ERROR);

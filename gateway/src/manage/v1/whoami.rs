@@ -17,6 +17,7 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
     Reply::json(&Caller {
         kind: who.kind.to_owned(),
         name: who.name.to_owned(),
+        subject: who.subject(),
         token_id: who.token.map(|id| id.0),
         group_id: call.caller.group.0,
         role: call.caller.role.into(),

@@ -123,7 +123,8 @@ impl Row {
             who: if principal.kind == "token" {
                 principal.name.clone()
             } else {
-                format!("{} {}", principal.kind, principal.name)
+                let subject = principal.subject.as_ref().map(|subject| format!(" ({subject})")).unwrap_or_default();
+                format!("{} {}{subject}", principal.kind, principal.name)
             },
             verb: String::new(),
             image: None,
@@ -184,6 +185,10 @@ impl Row {
         let result = if change.outcome == "ok" { self.result.clone() } else { State::new(Sign::Warn, &change.outcome) };
         // A form sends all its fields, and their list would say nothing.
         let verb = match (action, &change.fields[..]) {
+            ("sign_in" | "sign_out", _) if kind.is_empty() => {
+                let verb = if change.outcome == "ok" { "signed" } else { "tried to sign" };
+                action.replace("sign_", &format!("{verb} "))
+            }
             ("update", [field]) => format!("changed the {} of {kind}", field.replace('_', " ")),
             _ => past_tense(kind, action),
         };
@@ -201,7 +206,6 @@ fn rules_text(RuleChanges { added, removed, more }: &RuleChanges) -> String {
 
 fn past_tense(kind: &str, action: &str) -> String {
     let verb = match action {
-        "sign_in" if kind.is_empty() => return "tried to sign in".to_owned(),
         "update" => "changed".to_owned(),
         "put" => "set".to_owned(),
         "run" => "ran".to_owned(),

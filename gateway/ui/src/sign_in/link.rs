@@ -15,6 +15,7 @@ use roadstead_proto::domain::digest::encode_hex;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::time::Timestamp;
 
+use crate::api::Api;
 use crate::browser::Browser;
 use crate::error::Result;
 use crate::layout;
@@ -79,6 +80,7 @@ async fn open(
     State(link): State<Arc<UnusedLink>>,
     Extension(backend): Extension<Backend>,
     Extension(browser): Extension<Arc<Browser>>,
+    Extension(api): Extension<Api>,
     method: Method,
 ) -> Result {
     let page = |is_refused| layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, is_refused });
@@ -86,7 +88,7 @@ async fn open(
         return page(false);
     }
     match link.redeem(browser.query.text("code"), browser.clock.now) {
-        Some(token) => super::enter(&backend, &browser, &token, ""),
+        Some(token) => super::enter(&backend, &browser, api, &token, "").await,
         None => Ok((StatusCode::FORBIDDEN, page(true)?).into_response()),
     }
 }

@@ -15,8 +15,8 @@ use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use http::StatusCode;
 use http::header::SET_COOKIE;
+use http::{HeaderValue, StatusCode};
 use roadstead_gateway::Backend;
 use roadstead_gateway::api::Caller;
 use roadstead_proto::domain::secret::Secret;
@@ -25,23 +25,24 @@ pub use self::link::SignInLink;
 use crate::api::Api;
 use crate::browser::{Browser, local_target};
 use crate::components::Command;
-use crate::error::Result;
+use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::layout;
 use crate::sealed_cookie::SESSION;
-use crate::signed_out::SignedOut;
 use crate::visit::Visit;
 
 pub const PATH: &str = "/ui/sign-in";
+pub const SIGN_OUT: &str = "/ui/sign-out";
 
 const UNKNOWN: &str =
     "This token is unknown, revoked or expired. Login tokens, which are for pulls only, do not sign in here.";
 const OF_A_JOB: &str = "This is the token of a CI job. It does not sign in here.";
+const NOT_SIGNED_OUT: &str = "This browser is signed out, but copies of its cookie stay valid, because the metadata takes no writes. \
+                              If a copy may exist, ask an admin to end your sessions.";
 
 /// Routes that need no session.
-pub fn routes(link: Option<SignInLink>, backend: &Backend, signed_out: Arc<SignedOut>) -> Router {
-    let routes = Router::new().route(PATH, get(show).post(with_token));
-    let routes = routes.route("/ui/sign-out", post(sign_out).layer(Extension(signed_out)));
+pub fn routes(link: Option<SignInLink>, backend: &Backend) -> Router {
+    let routes = Router::new().route(PATH, get(show).post(with_token)).route(SIGN_OUT, post(sign_out));
     routes.merge(provider::routes()).merge(link::routes(link, backend.clock.now()))
 }
 
@@ -81,29 +82,49 @@ async fn with_token(
     Extension(api): Extension<Api>,
 ) -> Result {
     let token = Secret::new(browser.form.text("token"));
-    let refusal = match api.with_token(&token).get::<Caller>("/api/v1/whoami").await {
-        Ok(Caller { token_id: Some(_), .. }) => return enter(&backend, &browser, &token, browser.query.text("next")),
-        Ok(_) => OF_A_JOB,
+    let refusal = match enter(&backend, &browser, api, &token, browser.query.text("next")).await {
         Err(error) if error.status == StatusCode::UNAUTHORIZED => UNKNOWN,
-        Err(error) => return Err(error),
+        Err(error) if error.status == StatusCode::FORBIDDEN => OF_A_JOB,
+        entered => return entered,
     };
     Ok((StatusCode::FORBIDDEN, page(&backend, &browser, Some(refusal))?).into_response())
 }
 
-/// Begins a session. Its cookie is always a new one, so a cookie that was planted before gains nothing.
-fn enter(backend: &Backend, browser: &Browser, token: &Secret, next: &str) -> Result {
-    let cookie = SESSION.set(&backend.keyring, browser, token)?;
+/// Begins a session, in whichever way the visitor got the token. Its cookie is always a new one, so a cookie that was planted
+/// before gains nothing.
+async fn enter(backend: &Backend, browser: &Browser, api: Api, token: &Secret, next: &str) -> Result {
+    let api = api.with_token(token);
+    let caller: Caller = api.get("/api/v1/whoami").await?;
+    if caller.kind == "job" {
+        return Err(PageError::new(StatusCode::FORBIDDEN, OF_A_JOB));
+    }
+    let cookie = session_cookie(backend, browser, caller.token_id, token)?;
+    backend.sessions.signed_in(&caller, api.origin().1).await;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(local_target(next))).into_response())
+}
+
+/// The value of `Set-Cookie`. A person has no `token_id`.
+pub fn session_cookie(
+    backend: &Backend,
+    browser: &Browser,
+    token_id: Option<u64>,
+    token: &Secret,
+) -> Result<HeaderValue> {
+    let token_id = token_id.map(|id| id.to_string()).unwrap_or_default();
+    SESSION.set(&backend.keyring, browser, &Secret::new(format!("{token_id} {}", token.expose())))
 }
 
 async fn sign_out(
     Extension(backend): Extension<Backend>,
     Extension(browser): Extension<Arc<Browser>>,
-    Extension(signed_out): Extension<Arc<SignedOut>>,
     visit: Option<Extension<Visit>>,
 ) -> Result {
-    if let Some((Extension(visit), session)) = visit.zip(SESSION.get(&backend.keyring, &browser)) {
-        signed_out.add(&visit.caller, session.id);
+    let cookie = [(SET_COOKIE, SESSION.delete(&browser))];
+    if let Some(Extension(visit)) = visit
+        && backend.sessions.sign_out(&visit.caller, visit.session_ends_at, visit.api.origin().1).await.is_err()
+    {
+        let error = PageError::new(StatusCode::SERVICE_UNAVAILABLE, NOT_SIGNED_OUT);
+        return Ok((error.status, cookie, layout::render(&browser, None, error.title(), &error)?).into_response());
     }
-    Ok(([(SET_COOKIE, SESSION.delete(&browser))], Redirect::to(PATH)).into_response())
+    Ok((cookie, Redirect::to(PATH)).into_response())
 }

@@ -146,7 +146,7 @@ async fn finish(
     } else {
         let (client, request) = api.origin();
         match provider.finish(&attempt, code, client, request).await {
-            Ok(token) => super::enter(&backend, &browser, &token, &next)?,
+            Ok(token) => super::enter(&backend, &browser, api, &token, &next).await?,
             Err(error) => failed(&browser, Failure::SignIn(error), &next)?,
         }
     };

@@ -42,9 +42,10 @@
 //! | 56 | group usage | region, group | `GroupUsage` | the same as objects |
 //! | 57 | admin tokens | hash of each token that is or was the admin token | empty | configuration |
 //! | 58 | sweep | empty | `SweepProgress` | steps of the daily sweep |
+//! | 59 | sign-outs | token or person, end of the session | empty | sign-outs; the sweep |
 //! | 67 | time repair | empty | `TimeRepair` | steps of a repair |
-//! | 70 | stories | group, cause, whether it failed, time, gateway, request id | `Story` | stories |
-//! | 71 | story space | group, cause, whether it failed | `StorySpace` | the same |
+//! | 70 | stories | group, cause, whether the client has a token, whether it failed, time, gateway, request id | `Story` | stories |
+//! | 71 | story space | group, cause, whether the client has a token, whether it failed | `StorySpace` | the same |
 //! | 72 | daily traffic | day, series (only totals), group, registry, upstream or 0 | `TrafficCounts` (`traffic.proto`) | traffic |
 //! | 73 | recent traffic | day, series, group, registry, upstream or 0, subject; or day, 0, series and perhaps a group | `HalfHourCounts` (`traffic.proto`); or `DayRows` | the same |
 //! | 80 | missing signatures | upstream, repository, signature tag | `TagEntry` | completion |
@@ -106,6 +107,7 @@ pub enum Table {
     GroupUsage = 56,
     AdminTokens = 57,
     Sweep = 58,
+    SignOuts = 59,
     TimeRepair = 67,
     Stories = 70,
     StorySpace = 71,
@@ -116,7 +118,7 @@ pub enum Table {
 
 impl Table {
     /// Every table, ordered by id.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 47] = [
         Self::Counters,
         Self::Groups,
         Self::Registries,
@@ -157,6 +159,7 @@ impl Table {
         Self::GroupUsage,
         Self::AdminTokens,
         Self::Sweep,
+        Self::SignOuts,
         Self::TimeRepair,
         Self::Stories,
         Self::StorySpace,
@@ -218,6 +221,7 @@ impl Table {
             Self::GroupUsage => "group usage",
             Self::AdminTokens => "admin tokens",
             Self::Sweep => "sweep",
+            Self::SignOuts => "sign-outs",
             Self::TimeRepair => "time repair",
             Self::Stories => "stories",
             Self::StorySpace => "story space",

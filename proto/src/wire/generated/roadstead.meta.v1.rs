@@ -264,6 +264,9 @@ pub struct ClaimRule {
     pub created_at: u64,
     #[prost(uint64, tag = "4")]
     pub updated_at: u64,
+    /// a revision
+    #[prost(uint64, tag = "5")]
+    pub admission: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProjectRule {
@@ -284,6 +287,9 @@ pub struct GitLabInstance {
     pub rules: ::prost::alloc::vec::Vec<ProjectRule>,
     #[prost(uint64, tag = "3")]
     pub updated_at: u64,
+    /// a revision
+    #[prost(uint64, tag = "4")]
+    pub admission: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CleanupSettings {
@@ -1102,7 +1108,7 @@ pub struct Proposal {
     pub open_shared_upstreams: ::core::option::Option<bool>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 201, 42, 43, 45, 46, 47, 48, 49, 50, 51, 52, 53, 200, 54, 55, 56, 57, 62"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 201, 42, 43, 45, 46, 47, 48, 49, 50, 51, 52, 210, 53, 200, 54, 55, 56, 57, 62"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -1213,6 +1219,8 @@ pub mod proposal {
         RecordRoute(super::RecordRoute),
         #[prost(message, tag = "52")]
         SetAdminToken(super::SetAdminToken),
+        #[prost(message, tag = "210")]
+        SignOut(super::SignOut),
         #[prost(message, tag = "53")]
         Sweep(super::Sweep),
         #[prost(message, tag = "200")]
@@ -1251,6 +1259,14 @@ pub struct Bootstrap {
 pub struct RecordStories {
     #[prost(message, repeated, tag = "1")]
     pub stories: ::prost::alloc::vec::Vec<Story>,
+}
+/// A session of the web interface.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SignOut {
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub ends_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateGroup {
@@ -1933,7 +1949,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 201, 12, 13, 14, 15, 16, 200"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 210, 11, 201, 12, 13, 14, 15, 16, 200"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -1959,6 +1975,8 @@ pub mod read_request {
         EntryCounts(super::AllQuery),
         #[prost(message, tag = "10")]
         Tokens(super::TokenQuery),
+        #[prost(message, tag = "210")]
+        IsSignedOut(super::SignOut),
         #[prost(message, tag = "11")]
         DailyUsage(super::UsageQuery),
         #[prost(message, tag = "201")]
@@ -2022,7 +2040,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 201, 11, 12, 13, 14, 15, 200"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 210, 10, 201, 11, 12, 13, 14, 15, 200"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -2048,6 +2066,8 @@ pub mod query_response {
         EntryCounts(super::EntryCounts),
         #[prost(message, tag = "9")]
         Tokens(super::TokensView),
+        #[prost(bool, tag = "210")]
+        IsSignedOut(bool),
         #[prost(message, tag = "10")]
         DailyUsage(super::UsagePage),
         #[prost(message, tag = "201")]

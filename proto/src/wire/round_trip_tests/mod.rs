@@ -227,6 +227,7 @@ proptest! {
             let repository = entry.repository;
             let registry = RegistryId(a);
             queries.push(Query::Tag(TagKey { registry, repository: repository.clone(), tag: tag.clone() }));
+            queries.push(Query::IsSignedOut { owner: repository.to_string(), ends_at: Timestamp(upstream.0) });
             queries.push(Query::DeliveredFrom { upstream, repository: repository.clone() });
             queries.push(Query::TagEntry { upstream, repository, tag });
         }
@@ -287,9 +288,9 @@ proptest! {
         assert_round_trip(&policy);
         let provider = IdentityProvider { id: IdentityProviderId(a), settings: provider, created_at, updated_at };
         assert_round_trip(&provider);
-        let rule = ClaimRule { id: ClaimRuleId(a), settings: claim_rule, created_at, updated_at };
+        let rule = ClaimRule { id: ClaimRuleId(a), settings: claim_rule, admission: Revision(a), created_at, updated_at };
         assert_round_trip(&rule);
-        let gitlab = GitLabInstance { url, rules, updated_at };
+        let gitlab = GitLabInstance { url, rules, admission: Revision(a), updated_at };
         assert_round_trip(&gitlab);
         assert_round_trip(&Configuration {
             revision: Revision(a),

@@ -88,7 +88,7 @@ impl Updates {
         // The second header keeps nginx from buffering the events.
         let headers = [(CONTENT_TYPE.as_str(), "text/event-stream"), ("x-accel-buffering", "no")];
         let audience = Audience::of(&visit.caller, &visit.clock);
-        let Some(subscription) = self.join(audience, &visit.caller.name) else {
+        let Some(subscription) = self.join(audience, &visit.caller.identity()) else {
             return (headers, TOO_MANY).into_response();
         };
         let viewer = Viewer {
@@ -179,7 +179,11 @@ impl Viewer {
     /// `None` if the session has ended, or its token belongs to another audience now.
     async fn check_token(&self) -> Option<()> {
         let caller: Caller = self.visit.api.get("/api/v1/whoami").await.ok()?;
-        (!self.visit.is_signed_out() && Audience::of(&caller, &self.visit.clock) == self.subscription.audience)
+        let is_signed_out =
+            self.updates.backend.sessions.is_signed_out(&caller, self.visit.session_ends_at).await.ok()?;
+        (!is_signed_out
+            && caller.token_id == self.visit.caller.token_id
+            && Audience::of(&caller, &self.visit.clock) == self.subscription.audience)
             .then_some(())
     }
 

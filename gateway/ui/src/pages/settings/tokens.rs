@@ -19,7 +19,7 @@ use crate::components::{Command, Excerpt, Form, Question, Sign, State};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{DAY, counted, timestamp};
-use crate::sealed_cookie::SESSION;
+use crate::sign_in::session_cookie;
 use crate::visit::Visit;
 
 const API: &str = "/api/v1/tokens";
@@ -214,7 +214,8 @@ async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> 
     let mut page = value_page(&visit, Headline::new("The admin token is replaced. Copy it now.", detail), &new.token)?;
     let caller = &visit.caller;
     if caller.token_id.is_some() && caller.name == new.common.name && caller.group_id == new.common.group_id {
-        page.headers_mut().append(SET_COOKIE, SESSION.set(&backend.keyring, &visit, &Secret::new(new.token))?);
+        page.headers_mut()
+            .append(SET_COOKIE, session_cookie(&backend, &visit, Some(new.common.id), &Secret::new(new.token))?);
     }
     Ok(page)
 }

@@ -1,32 +1,37 @@
-//! Memory for answers that clients have not read yet: manifests, lists, and answers of the management API.
+//! Memory for answers that clients have not read yet. Every response of a listener passes through it, except for the
+//! bodies of blobs.
 //!
 //! When they take too much, some of them end, and their clients see a broken connection or stream: the larger an answer is and the
 //! longer its client has read nothing, the sooner. So clients that do not read make room for the others, however many addresses they
 //! have, and no request is refused.
 
 use std::collections::HashMap;
-use std::ops::Range;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use axum::body::Body;
 use bytes::Bytes;
-use http_body::{Frame, SizeHint};
+use futures::FutureExt as _;
+use futures::channel::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::log_limit::LogLimit;
 
-/// Memory for all unread answers.
+/// Memory for the unread answers of one [`UnreadAnswers`].
 const UNREAD_MAX: usize = 64 * 1024 * 1024;
 /// Answers up to this size do not count, and larger ones are sent in pieces of it. Nearly all manifests are smaller, and a connection
 /// has at most a hundred answers.
 const PIECE_BYTES: usize = 16 * 1024;
+/// The same for a connection that has had no authorized request.
+const UNAUTHORIZED_PIECE_BYTES: usize = 2 * 1024;
+
+/// An extension of a response whose body limits the memory of its unread parts itself. They are sent without a copy.
+#[derive(Debug, Clone, Copy)]
+pub struct HasOwnBudget;
 
 /// See the module documentation. Clones share the memory.
 #[derive(Debug, Clone, Default)]
-pub struct UnreadAnswers(Arc<Mutex<HeldContents>>);
+pub(super) struct UnreadAnswers(Arc<Mutex<HeldContents>>);
 
 #[derive(Debug, Default)]
 struct HeldContents {
@@ -49,37 +54,28 @@ struct HeldContent {
     read_at: Instant,
 }
 
+/// The memory of a listener. Clients that have not signed in end no answers of those that have.
+#[derive(Debug, Clone, Default)]
+pub(super) struct AnswerBudgets {
+    pub(super) signed_in: UnreadAnswers,
+    pub(super) others: UnreadAnswers,
+}
+
 impl UnreadAnswers {
     fn held(&self) -> MutexGuard<'_, HeldContents> {
         // Poisoning is ignored: no critical section leaves inconsistent values.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A response body with these bytes.
-    pub fn body(&self, bytes: Bytes) -> Body {
-        if bytes.len() <= PIECE_BYTES {
-            return Body::from(bytes);
+    /// Counts a frame of a response until its last piece is taken. Returns the frame if it is too small to count.
+    pub(super) fn hold(&self, bytes: Bytes, is_authorized: bool) -> Result<UnreadFrame, Bytes> {
+        let piece_bytes = if is_authorized { PIECE_BYTES } else { UNAUTHORIZED_PIECE_BYTES };
+        if bytes.len() <= piece_bytes {
+            return Err(bytes);
         }
-        let whole = 0..bytes.len();
-        self.held_body(bytes, whole)
-    }
-
-    /// A response body with a part of these bytes. The part must lie within them.
-    pub fn part(&self, bytes: Bytes, part: &Range<u64>) -> Body {
-        let index = |offset| usize::try_from(offset).expect("the part is in memory");
-        let part = index(part.start)..index(part.end);
-        // A slice would keep all bytes in memory without counting them.
-        if part.len() <= PIECE_BYTES {
-            Bytes::copy_from_slice(&bytes[part]).into()
-        } else {
-            self.held_body(bytes, part)
-        }
-    }
-
-    fn held_body(&self, bytes: Bytes, unsent: Range<usize>) -> Body {
         let range = (bytes.as_ptr() as usize, bytes.len());
         let id = self.held().add(range, bytes);
-        Body::new(UnreadBody { answers: self.clone(), range, id, unsent })
+        Ok(UnreadFrame { answers: self.clone(), range, id, piece_bytes, sent: 0, last_piece: None })
     }
 }
 
@@ -127,46 +123,54 @@ impl HeldContents {
 /// The answer was ended to make room for others.
 #[derive(Debug, thiserror::Error)]
 #[error("the client did not read its answer, and the memory was needed for others")]
-struct EndedUnread;
+pub(super) struct EndedUnread;
 
-/// The body of a large answer. It refers to the content, so that the content can be dropped while nothing polls the body.
-struct UnreadBody {
+/// A large frame of an answer. It refers to the content, so that the content can be dropped while nothing polls the body.
+pub(super) struct UnreadFrame {
     answers: UnreadAnswers,
     range: MemoryRange,
     id: u64,
-    unsent: Range<usize>,
+    piece_bytes: usize,
+    sent: usize,
+    last_piece: Option<oneshot::Receiver<()>>,
 }
 
-impl http_body::Body for UnreadBody {
-    type Data = Bytes;
-    type Error = EndedUnread;
+struct Piece {
+    bytes: Vec<u8>,
+    _dropped: oneshot::Sender<()>,
+}
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, EndedUnread>>> {
-        if self.unsent.is_empty() {
-            return Poll::Ready(None);
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl UnreadFrame {
+    /// Waits until the last piece is written. Otherwise pieces would gather in the connection's buffers, where they do not count.
+    pub(super) fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, EndedUnread>> {
+        if let Some(last_piece) = &mut self.last_piece {
+            let _ = ready!(last_piece.poll_unpin(cx));
         }
-        let end = self.unsent.end.min(self.unsent.start + PIECE_BYTES);
+        let (_dropped, last_piece) = oneshot::channel();
+        self.last_piece = Some(last_piece);
         let bytes = self.answers.held().get(self.range, self.id).map(|held| {
             held.read_at = Instant::now();
             held.bytes.clone()
         });
-        let Some(bytes) = bytes else { return Poll::Ready(Some(Err(EndedUnread))) };
+        let unsent = bytes.ok_or(EndedUnread)?.slice(self.sent..);
         // A copy, because a slice would keep the whole content in memory until the client has read it.
-        let piece = Bytes::copy_from_slice(&bytes[self.unsent.start..end]);
-        self.unsent.start = end;
-        Poll::Ready(Some(Ok(Frame::data(piece))))
+        let bytes = unsent[..unsent.len().min(self.piece_bytes)].to_vec();
+        self.sent += bytes.len();
+        Poll::Ready(Ok(Bytes::from_owner(Piece { bytes, _dropped })))
     }
 
-    fn is_end_stream(&self) -> bool {
-        self.unsent.is_empty()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.unsent.len() as u64)
+    pub(super) fn is_sent(&self) -> bool {
+        self.sent == self.range.1
     }
 }
 
-impl Drop for UnreadBody {
+impl Drop for UnreadFrame {
     fn drop(&mut self) {
         let mut contents = self.answers.held();
         let Some(held) = contents.get(self.range, self.id) else { return };
@@ -181,56 +185,52 @@ impl Drop for UnreadBody {
 mod tests {
     use std::time::Duration;
 
-    use http_body_util::BodyExt as _;
-
     use super::*;
 
     const SIZE: usize = 1024 * 1024;
 
-    async fn is_complete(body: Body) -> bool {
-        body.collect().await.is_ok_and(|body| body.to_bytes() == vec![7; SIZE])
+    fn takes_a_piece(frame: &mut UnreadFrame) -> bool {
+        matches!(frame.poll_piece(&mut Context::from_waker(std::task::Waker::noop())), Poll::Ready(Ok(_)))
+    }
+
+    fn is_complete(mut frame: UnreadFrame) -> bool {
+        while !frame.is_sent() && takes_a_piece(&mut frame) {}
+        frame.is_sent()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn answers_that_nobody_reads_end_when_memory_is_short() {
+    async fn unread_answers_end_when_memory_is_short() {
         let answers = UnreadAnswers::default();
-        let answer = || answers.body(vec![7; SIZE].into());
+        let answer = || answers.hold(vec![7; SIZE].into(), true).unwrap();
         let unread = answer();
         tokio::time::advance(Duration::from_secs(60)).await;
         let mut slow = answer();
         tokio::time::advance(Duration::from_secs(60)).await;
-        slow.frame().await.unwrap().unwrap();
+        assert!(takes_a_piece(&mut slow));
         let others: Vec<_> = (0..UNREAD_MAX / SIZE - 1).map(|_| answer()).collect();
-        assert!(!is_complete(unread).await, "it made room");
-        assert_eq!(slow.collect().await.unwrap().to_bytes().len(), SIZE - PIECE_BYTES, "its client reads, if slowly");
-        for other in others {
-            assert!(is_complete(other).await);
-        }
+        assert!(!is_complete(unread), "it made room");
+        assert!(is_complete(slow), "its client reads, if slowly");
+        assert!(others.into_iter().all(is_complete));
         assert_eq!(answers.held().total_bytes, 0);
         assert!(answers.held().contents.is_empty());
-    }
-
-    #[tokio::test]
-    async fn a_part_keeps_no_memory_that_is_not_counted() {
-        let answers = UnreadAnswers::default();
-        let content: Bytes = (0..=250).cycle().take(SIZE).collect();
-        let small = answers.part(content.clone(), &(5..10));
-        assert!(content.is_unique());
-        let large = answers.part(content.clone(), &(1000..100_000));
-        assert_eq!(answers.held().total_bytes, SIZE);
-        assert_eq!(small.collect().await.unwrap().to_bytes(), content[5..10]);
-        assert_eq!(large.collect().await.unwrap().to_bytes(), content[1000..100_000]);
     }
 
     #[tokio::test]
     async fn clients_of_the_same_content_share_its_memory() {
         let answers = UnreadAnswers::default();
         let cached = Bytes::from(vec![7; SIZE]);
-        let bodies: Vec<_> = (0..2 * UNREAD_MAX / SIZE).map(|_| answers.body(cached.clone())).collect();
+        let frames: Vec<_> = (0..2 * UNREAD_MAX / SIZE).map(|_| answers.hold(cached.clone(), true).unwrap()).collect();
         assert_eq!(answers.held().total_bytes, SIZE);
-        for body in bodies {
-            assert!(is_complete(body).await);
-        }
+        assert!(frames.into_iter().all(is_complete));
         assert_eq!(answers.held().total_bytes, 0);
+    }
+
+    #[tokio::test]
+    async fn the_next_piece_is_copied_when_the_last_one_is_written() {
+        let mut frame = UnreadAnswers::default().hold(vec![7; SIZE].into(), true).unwrap();
+        let unwritten = std::future::poll_fn(|context| frame.poll_piece(context)).await.unwrap();
+        assert!(!takes_a_piece(&mut frame));
+        drop(unwritten);
+        assert!(takes_a_piece(&mut frame));
     }
 }

@@ -1,0 +1,57 @@
+//! Records the beginning and the end of sessions of the web interface. A session is known by its caller and its expiry.
+
+use std::sync::Arc;
+
+use http::HeaderValue;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::domain::command::Command;
+use roadstead_proto::domain::registry::GroupId;
+use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::meta::{MetaError, MetaStore};
+
+use crate::api::Caller;
+use crate::audit::log::AuditLog;
+use crate::audit::record::{ChangeRecord, ObjectLine, PrincipalLine};
+
+/// See the module documentation.
+#[derive(Clone)]
+pub struct WebSessions {
+    pub(super) meta: Arc<dyn MetaStore>,
+    pub(super) audit: Arc<AuditLog>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+impl WebSessions {
+    /// Writes only to the audit log, so that operators can sign in while the metadata has no quorum.
+    pub async fn signed_in(&self, caller: &Caller, request: &HeaderValue) {
+        self.record("sign_in", caller, request, "ok".to_owned()).await;
+    }
+
+    /// Ends a session at all gateways.
+    pub async fn sign_out(&self, caller: &Caller, ends_at: Timestamp, request: &HeaderValue) -> Result<(), MetaError> {
+        let result = self.meta.propose(Command::SignOut { owner: caller.identity(), ends_at }).await;
+        let outcome = result.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
+        self.record("sign_out", caller, request, outcome).await;
+        result.map(drop)
+    }
+
+    pub async fn is_signed_out(&self, caller: &Caller, ends_at: Timestamp) -> Result<bool, MetaError> {
+        self.meta.is_signed_out(caller.identity(), ends_at).await
+    }
+
+    async fn record(&self, action: &str, caller: &Caller, request: &HeaderValue, outcome: String) {
+        let Caller { kind, name, subject, token_id, group_id, .. } = caller.clone();
+        let record = ChangeRecord {
+            at: self.clock.now(),
+            request: request.clone(),
+            principal: PrincipalLine { kind, id: token_id, name, subject },
+            group: Some(GroupId(group_id)),
+            action: action.to_owned(),
+            object: ObjectLine::default(),
+            fields: Vec::new(),
+            rules: None,
+            outcome,
+        };
+        self.audit.change(record).await;
+    }
+}
