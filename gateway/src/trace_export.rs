@@ -79,7 +79,7 @@ fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError>
         Some("http/protobuf") | None => {
             let timeout =
                 setting("TIMEOUT").and_then(|ms| ms.parse().ok()).map_or(EXPORT_TIMEOUT, Duration::from_millis);
-            let mut client = reqwest::Client::builder().timeout(timeout);
+            let mut client = roadstead_https::Proxies::of_process().client_builder().timeout(timeout);
             if authority.is_some() || setting("ENDPOINT").is_none_or(|url| url.starts_with("http://")) {
                 let certificates = reqwest::Certificate::from_pem_bundle(&authority.unwrap_or_default());
                 client = client.tls_certs_only(certificates.map_err(invalid)?);

@@ -1,75 +1,87 @@
-//! The checksums of a large object: one per block, so that any block can be checked without reading the rest. Only a
-//! program with the key can create them (see [`checksum_keys`](crate::checksum_keys)).
+//! The checksums of a large object: one per block, so that any block can be checked without reading the rest. They are keyed
+//! BLAKE3 hashes, so a program that can write to the store, but has no key, cannot create them for other content.
 //!
 //! A block has [`BLOCK_BYTES`], a sixteenth of a chunk. Chunks are loaded and cached; blocks are
 //! checked. With one checksum per chunk, a reader without memory for a whole chunk would
 //! have to read 4 MiB for every 256 KiB that it returns. With one per block it reads only what it returns.
-//! The cost is 8 bytes per 256 KiB: 160 KiB for a 5 GiB blob.
+//! The cost is 16 bytes per 256 KiB: 320 KiB for a 5 GiB blob.
 //!
-//! ```text
-//! offset  bytes
-//!      0      8  magic "RSTDSUM\n"
-//!      8      4  version, 1 (little-endian)
-//!     12      8  id of the key
-//!     20     12  nonce
-//!     32     8n  encrypted: one checksum per block (little-endian); the last block may be shorter
-//!  32+8n     16  authentication tag, which also covers the digest and the size of the object
-//! ```
-
-use std::sync::Arc;
+//! The stored form is the checksum of each block, followed by a tag: a hash, with a second key, of the object's digest, its
+//! size and those checksums. The tag binds each block to its object and its position.
 
 use bytes::Bytes;
-use ring::aead::{Aad, NONCE_LEN, Nonce};
 use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::limits::{BLOB_MAX_BYTES, CHUNK_BYTES};
-
-use crate::checksum_keys::{ChecksumKey, ChecksumKeys};
+use roadstead_proto::domain::limits::CHUNK_BYTES;
 
 /// Size of the unit that has a checksum.
 pub(crate) const BLOCK_BYTES: u64 = 256 * 1024;
 const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK_BYTES), "a chunk is a whole number of blocks");
 
-const MAGIC: &[u8; 8] = b"RSTDSUM\n";
-const VERSION: u32 = 1;
-const HEADER_BYTES: usize = 32;
-const TAG_BYTES: usize = 16;
+/// The first 128 bits of a keyed hash.
+type Checksum = [u8; 16];
+
+fn checksum(hasher: &blake3::Hasher) -> Checksum {
+    *hasher.finalize().as_bytes().first_chunk().expect("a hash has 32 bytes")
+}
+
+/// The keys of the stored checksums: the current one, and those that were in use before a key rotation.
+#[derive(Debug, Clone)]
+pub struct ChecksumKeys(Vec<ChecksumKey>);
+
+impl ChecksumKeys {
+    /// Creates the keys. New checksums use `current`. Checksums of the `previous` keys remain valid.
+    pub fn new(current: &[u8; 32], previous: &[[u8; 32]]) -> Self {
+        // Another format needs other contexts, which make the stored checksums invalid.
+        let derive = |secret: &[u8; 32]| ChecksumKey {
+            blocks: blake3::derive_key("Roadstead checksums 1: blocks", secret),
+            tag: blake3::derive_key("Roadstead checksums 1: tag", secret),
+        };
+        Self(std::iter::once(current).chain(previous).map(derive).collect())
+    }
+}
+
+#[derive(Clone, Copy)]
+struct ChecksumKey {
+    blocks: [u8; 32],
+    tag: [u8; 32],
+}
+
+impl ChecksumKey {
+    fn matches(&self, block: &[u8], expected: &Checksum) -> bool {
+        checksum(blake3::Hasher::new_keyed(&self.blocks).update(block)) == *expected
+    }
+
+    fn tag(&self, digest: &Digest, size: u64, blocks: &[u8]) -> blake3::Hash {
+        blake3::Hasher::new_keyed(&self.tag).update(format!("{digest} {size} ").as_bytes()).update(blocks).finalize()
+    }
+}
+
+impl std::fmt::Debug for ChecksumKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ChecksumKey(…)")
+    }
+}
 
 /// Checksums of one object.
 #[derive(Debug, Clone)]
 pub(crate) struct Checksums {
-    key: Arc<ChecksumKey>,
+    key: ChecksumKey,
     size: u64,
-    blocks: Box<[u64]>,
+    blocks: Box<[Checksum]>,
 }
 
 /// Why stored checksums cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChecksumsError {
-    /// There are none, or only those of an earlier release, which needed no key.
     #[error("there are none")]
     Missing,
-    /// The length does not match the object's size.
-    #[error("they have the wrong length")]
-    Length,
-    /// The magic number or the version is wrong.
-    #[error("this release does not support their format")]
-    Format,
-    /// They were created with a key that is not configured.
-    #[error("they were created with another secret key")]
-    OtherKey,
-    /// They were changed, or belong to another object.
-    #[error("they are damaged, or belong to another object")]
-    Damaged,
+    #[error("they are damaged, belong to another object, or were created with another secret key")]
+    Invalid,
 }
 
 /// Length of the stored checksums of an object of `size` bytes.
 pub(crate) fn encoded_len(size: u64) -> u64 {
-    HEADER_BYTES as u64 + 8 * size.div_ceil(BLOCK_BYTES) + TAG_BYTES as u64
-}
-
-/// The data that the authentication tag covers in addition to the checksums.
-fn associated_data(digest: &Digest, size: u64) -> Aad<String> {
-    Aad::from(format!("{digest} {size}"))
+    size_of::<Checksum>() as u64 * size.div_ceil(BLOCK_BYTES) + blake3::OUT_LEN as u64
 }
 
 impl Checksums {
@@ -77,7 +89,7 @@ impl Checksums {
     pub(crate) fn matches(&self, at: u64, block: &[u8]) -> bool {
         debug_assert!(at.is_multiple_of(BLOCK_BYTES), "blocks begin at whole blocks");
         let expected = usize::try_from(at / BLOCK_BYTES).ok().and_then(|index| self.blocks.get(index));
-        expected == Some(&crc_fast::checksum_with_params(self.key.crc, block))
+        expected.is_some_and(|expected| self.key.matches(block, expected))
     }
 
     /// Size of the object in bytes.
@@ -90,100 +102,60 @@ impl Checksums {
         size_of::<Self>() + size_of_val(&*self.blocks)
     }
 
-    /// The stored form, for the object with this digest. `nonce` must be random.
-    pub(crate) fn encode(&self, digest: &Digest, nonce: [u8; NONCE_LEN]) -> Bytes {
-        let mut out = Vec::with_capacity(HEADER_BYTES + 8 * self.blocks.len() + TAG_BYTES);
-        out.extend_from_slice(MAGIC);
-        out.extend_from_slice(&VERSION.to_le_bytes());
-        out.extend_from_slice(&self.key.id);
-        out.extend_from_slice(&nonce);
-        for sum in &self.blocks {
-            out.extend_from_slice(&sum.to_le_bytes());
-        }
-        let nonce = Nonce::assume_unique_for_key(nonce);
-        let data = associated_data(digest, self.size);
-        let tag = self.key.cipher.seal_in_place_separate_tag(nonce, data, &mut out[HEADER_BYTES..]);
-        out.extend_from_slice(tag.expect("less than 64 GiB").as_ref());
-        out.into()
+    /// The stored form, for the object with this digest.
+    pub(crate) fn encode(&self, digest: &Digest) -> Bytes {
+        let blocks = self.blocks.as_flattened();
+        [blocks, self.key.tag(digest, self.size, blocks).as_bytes()].concat().into()
     }
 
-    /// Decodes the stored checksums of the object with this digest and size.
-    ///
-    /// The length is checked against `size` first, so that stored data never determines how much is allocated.
-    pub(crate) fn decode(
-        stored: &[u8],
-        keys: &ChecksumKeys,
-        digest: &Digest,
-        size: u64,
-    ) -> Result<Self, ChecksumsError> {
-        if size > BLOB_MAX_BYTES || stored.len() as u64 != encoded_len(size) {
-            return Err(ChecksumsError::Length);
-        }
-        let mut reader = ChecksumReader(stored);
-        if (reader.take()?, reader.take()?) != (*MAGIC, VERSION.to_le_bytes()) {
-            return Err(ChecksumsError::Format);
-        }
-        let key = keys.find(reader.take()?).ok_or(ChecksumsError::OtherKey)?;
-        let nonce = Nonce::assume_unique_for_key(reader.take()?);
-        let mut sums = reader.0.to_vec();
-        let sums = key.cipher.open_in_place(nonce, associated_data(digest, size), &mut sums);
-        let (sums, _) = sums.map_err(|_| ChecksumsError::Damaged)?.as_chunks::<8>();
-        let blocks = sums.iter().map(|sum| u64::from_le_bytes(*sum)).collect();
-        Ok(Self { key: Arc::clone(key), size, blocks })
-    }
-}
-
-struct ChecksumReader<'a>(&'a [u8]);
-
-impl ChecksumReader<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], ChecksumsError> {
-        let (value, rest) = self.0.split_first_chunk::<N>().ok_or(ChecksumsError::Length)?;
-        self.0 = rest;
-        Ok(*value)
+    /// Decodes the stored checksums of the object with this digest and size. `None` unless one of the keys has created them.
+    pub(crate) fn decode(stored: &[u8], keys: &ChecksumKeys, digest: &Digest, size: u64) -> Option<Self> {
+        let (blocks, tag) = stored.split_last_chunk::<{ blake3::OUT_LEN }>()?;
+        // `Hash` compares in constant time.
+        let key = *keys.0.iter().find(|key| key.tag(digest, size, blocks) == *tag)?;
+        Some(Self { key, size, blocks: blocks.as_chunks().0.into() })
     }
 }
 
 /// Computes the checksums of a body as it streams.
+#[derive(Debug)]
 pub(crate) struct ChecksumBuilder {
-    key: Arc<ChecksumKey>,
+    key: ChecksumKey,
     size: u64,
     block_bytes: u64,
-    blocks: Vec<u64>,
-    /// The checksum of the current block.
-    block: crc_fast::Digest,
-    /// Bytes of the current block.
-    filled: u64,
+    blocks: Vec<Checksum>,
+    /// The hash of the current block. Boxed, because it has 2 KB.
+    block: Box<blake3::Hasher>,
 }
 
 impl ChecksumBuilder {
     /// New checksums use the current key.
     pub(crate) fn new(keys: &ChecksumKeys) -> Self {
-        Self::with_key(Arc::clone(&keys.current))
+        Self::with_key(keys.0[0])
     }
 
-    fn with_key(key: Arc<ChecksumKey>) -> Self {
-        let block = crc_fast::Digest::new_with_params(key.crc);
-        Self { key, size: 0, block_bytes: BLOCK_BYTES, blocks: Vec::new(), block, filled: 0 }
+    fn with_key(key: ChecksumKey) -> Self {
+        let block = Box::new(blake3::Hasher::new_keyed(&key.blocks));
+        Self { key, size: 0, block_bytes: BLOCK_BYTES, blocks: Vec::new(), block }
     }
 
     /// An empty builder with the same key, for checksums that are never stored.
     pub(crate) fn with_blocks_of(&self, block_bytes: u64) -> Self {
-        Self { block_bytes, ..Self::with_key(Arc::clone(&self.key)) }
+        Self { block_bytes, ..Self::with_key(self.key) }
     }
 
     /// The length that the block at byte `at` has so far, and a function that verifies these bytes.
     pub(crate) fn verifier(&self, at: u64) -> (usize, impl Fn(&[u8]) -> bool + use<>) {
         let finished = self.blocks.get((at / self.block_bytes) as usize).copied();
-        let expected = finished.unwrap_or_else(|| self.block.finalize());
-        let crc = self.key.crc;
+        let expected = finished.unwrap_or_else(|| checksum(&self.block));
+        let key = self.key;
         let length = self.size.saturating_sub(at).min(self.block_bytes) as usize;
-        (length, move |block: &[u8]| crc_fast::checksum_with_params(crc, block) == expected)
+        (length, move |block: &[u8]| key.matches(block, &expected))
     }
 
     /// Returns this value, and leaves one without any bytes.
     pub(crate) fn take(&mut self) -> Self {
-        let empty = Self::with_key(Arc::clone(&self.key));
-        std::mem::replace(self, empty)
+        std::mem::replace(self, Self::with_key(self.key))
     }
 
     /// Number of bytes seen so far.
@@ -194,11 +166,10 @@ impl ChecksumBuilder {
     pub(crate) fn update(&mut self, mut bytes: &[u8]) {
         self.size += bytes.len() as u64;
         while !bytes.is_empty() {
-            let free = (self.block_bytes - self.filled) as usize;
+            let free = (self.block_bytes - self.block.count()) as usize;
             let (head, tail) = bytes.split_at(free.min(bytes.len()));
             self.block.update(head);
-            self.filled += head.len() as u64;
-            if self.filled == self.block_bytes {
+            if self.block.count() == self.block_bytes {
                 self.finish_block();
             }
             bytes = tail;
@@ -206,22 +177,16 @@ impl ChecksumBuilder {
     }
 
     fn finish_block(&mut self) {
-        self.blocks.push(self.block.finalize_reset());
-        self.filled = 0;
+        self.blocks.push(checksum(&self.block));
+        self.block.reset();
     }
 
     /// The checksums of all bytes seen.
     pub(crate) fn finish(mut self) -> Checksums {
-        if self.filled > 0 {
+        if self.block.count() > 0 {
             self.finish_block();
         }
         Checksums { key: self.key, size: self.size, blocks: self.blocks.into() }
-    }
-}
-
-impl std::fmt::Debug for ChecksumBuilder {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ChecksumBuilder").field("size", &self.size).finish_non_exhaustive()
     }
 }
 
@@ -233,8 +198,6 @@ mod tests {
     use proptest::prelude::*;
     use roadstead_proto::domain::digest::encode_hex;
 
-    const NONCE: [u8; 12] = [9; 12];
-
     fn keys() -> ChecksumKeys {
         ChecksumKeys::new(&[1; 32], &[])
     }
@@ -245,15 +208,15 @@ mod tests {
         checksum_builder.finish()
     }
 
-    /// These bytes are persisted, so they may change only together with the version. They were computed by an
-    /// independent implementation (in Python, with a bitwise CRC).
+    /// These bytes are persisted, so they may change only together with the contexts of the keys. They were computed in
+    /// Python, from the description of the format.
     #[test]
     fn golden_bytes() {
         let sums = checksums_of(&[7; BLOCK_BYTES as usize + 1]);
         assert_eq!(
-            encode_hex(&sums.encode(&Digest::sha256(b""), NONCE)),
-            "5253544453554d0a 01000000 a2bfbba4da959fb5 090909090909090909090909 \
-             92381b86df7c06db f86e443ca00dab3c 413d29a166449b9ad9e7b9688ca2c0d5"
+            encode_hex(&sums.encode(&Digest::sha256(b""))),
+            "253fd4fe5af641183111561770c3fa20 b0159b97fc21cc9478c92fd091567dfd \
+             ee6a81eaacda721dcf1d9d7d003d906d385f736af6b3ed9e9dc678a65df772a2"
                 .replace(' ', ""),
         );
     }
@@ -262,37 +225,31 @@ mod tests {
     fn only_unchanged_checksums_of_the_same_object_and_key_are_accepted() {
         let size = 2 * BLOCK_BYTES + 5;
         let digest = Digest::sha256(b"a");
-        let stored = checksums_of(&vec![1; size as usize]).encode(&digest, NONCE);
-        let decode = |stored: &[u8], digest, size| Checksums::decode(stored, &keys(), digest, size).map(drop);
-        assert_eq!(decode(&stored, &digest, size), Ok(()));
+        let stored = checksums_of(&vec![1; size as usize]).encode(&digest);
+        let decode = |stored: &[u8], digest, size| Checksums::decode(stored, &keys(), digest, size).is_some();
+        assert!(decode(&stored, &digest, size));
         for bit in 0..stored.len() * 8 {
             let mut damaged = stored.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode(&damaged, &digest, size).is_err(), "bit {bit}");
+            assert!(!decode(&damaged, &digest, size), "bit {bit}");
         }
         for len in 0..stored.len() {
-            assert_eq!(decode(&stored[..len], &digest, size), Err(ChecksumsError::Length), "{len} bytes");
+            assert!(!decode(&stored[..len], &digest, size), "{len} bytes");
         }
-        assert_eq!(decode(&stored, &digest, size - 1), Err(ChecksumsError::Damaged));
-        assert_eq!(decode(&stored, &digest, size + BLOCK_BYTES), Err(ChecksumsError::Length));
-        assert_eq!(decode(&stored, &Digest::sha256(b"b"), size), Err(ChecksumsError::Damaged));
+        assert!(!decode(&stored, &digest, size - 1) && !decode(&stored, &digest, size + BLOCK_BYTES));
+        assert!(!decode(&stored, &Digest::sha256(b"b"), size));
         let other = ChecksumKeys::new(&[2; 32], &[]);
         let rotated = ChecksumKeys::new(&[2; 32], &[[1; 32]]);
-        assert_eq!(Checksums::decode(&stored, &other, &digest, size).err(), Some(ChecksumsError::OtherKey));
+        assert!(Checksums::decode(&stored, &other, &digest, size).is_none());
         let read = Checksums::decode(&stored, &rotated, &digest, size).unwrap();
         assert!(read.matches(0, &[1; BLOCK_BYTES as usize]), "the key of the stored checksums verifies the blocks");
     }
 
-    /// The CRC of every public polynomial is linear, so that a change can be chosen that does not affect it.
     #[test]
-    fn the_polynomial_depends_on_the_key() {
-        let sum = |secret: u8| ChecksumBuilder::new(&ChecksumKeys::new(&[secret; 32], &[]));
-        let sums = [1, 2, 3].map(|secret| {
-            let mut builder = sum(secret);
-            builder.update(b"123456789");
-            builder.finish().blocks[0]
-        });
-        assert!(sums[0] != sums[1] && sums[1] != sums[2] && !sums.contains(&0xae8b_1486_0a79_9888), "{sums:x?}");
+    fn the_checksum_of_a_block_depends_on_the_key() {
+        let mut other = ChecksumBuilder::new(&ChecksumKeys::new(&[2; 32], &[]));
+        other.update(b"block");
+        assert_ne!(other.finish().blocks, checksums_of(b"block").blocks);
     }
 
     proptest! {
@@ -310,7 +267,7 @@ mod tests {
             let sums = pieces.finish();
             prop_assert_eq!(&sums.blocks, &checksums_of(&body).blocks);
             let digest = Digest::sha256(&body);
-            let stored = sums.encode(&Digest::sha256(&body), NONCE);
+            let stored = sums.encode(&Digest::sha256(&body));
             prop_assert_eq!(stored.len() as u64, encoded_len(size));
             let read = Checksums::decode(&stored, &keys(), &digest, size).unwrap();
             prop_assert_eq!((read.size(), &read.blocks), (size, &sums.blocks));
@@ -322,7 +279,7 @@ mod tests {
 
         #[test]
         fn never_panics(stored: Vec<u8>, size: u64) {
-            prop_assert!(Checksums::decode(&stored, &keys(), &Digest::sha256(b""), size).is_err());
+            prop_assert!(Checksums::decode(&stored, &keys(), &Digest::sha256(b""), size).is_none());
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::cloud::ca_file::CaFile;
 const READER_MEMORY_DEFAULT: u64 = 128 * 1024 * 1024;
 /// With less, not even one chunk could be loaded, held and returned.
 const READER_MEMORY_MIN: u64 = 4 * CHUNK_BYTES;
-/// Memory for checksums that is always available. Covers 32 GiB of content.
+/// Memory for checksums that is always available. Covers 16 GiB of content.
 pub(crate) const CHECKSUM_MEMORY_MIN: u64 = 1024 * 1024;
 /// Memory for parts that are being uploaded: eight cloud uploads at once, or dozens of local ones.
 const UPLOAD_MEMORY_DEFAULT: u64 = 64 * 1024 * 1024;
@@ -172,7 +172,7 @@ impl Config {
         }
     }
 
-    /// One sixteenth of memory is for checksums. One byte of them covers 32 KiB of content, so this covers 2,000 times
+    /// One sixteenth of memory is for checksums. One byte of them covers 16 KiB of content, so this covers 1,000 times
     /// the memory tier. A minimum always exists, because partial reads are too expensive without checksums.
     pub(crate) fn checksum_bytes(&self) -> u64 {
         (self.memory_bytes / 16).max(CHECKSUM_MEMORY_MIN)

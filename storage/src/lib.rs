@@ -18,8 +18,7 @@
 //! | [`blob`] | the trait [`blob::BlobStore`] and its guarantees; how many bytes a reader gets at once | `error` |
 //! | [`error`] | error texts, and whether an error is a miss, an outage, damage or a refusal | nothing |
 //! | `key` | the paths of objects, checksums and audit log files in a directory or bucket | `blob` |
-//! | `checksum_keys` | why the checksums of a changed block cannot be forged; the values derived from a secret key | nothing |
-//! | `checksums` | one checksum per block of a large object: block size, stored form, why stored ones cannot be used | `checksum_keys` |
+//! | `checksums` | one checksum per block of a large object: keys, block size, stored form, why stored ones cannot be used | nothing |
 //! | [`staged`] | a download that is written directly to its final file; removed if it is not committed | `checksums` |
 //! | [`floor`] | refuses a write that would leave too little free disk space | nothing |
 //! | `memory` | which chunks and checksums stay in memory, and which are evicted | the above |
@@ -44,7 +43,6 @@
 //! exceed it, by at most two parts of an upload and the checksums of four objects.
 
 pub mod blob;
-mod checksum_keys;
 mod checksums;
 pub mod cloud;
 pub mod config;
@@ -64,6 +62,5 @@ pub mod testing;
 pub mod tiered;
 pub mod verified;
 
-pub use checksum_keys::ChecksumKeys;
-pub use checksums::ChecksumsError;
+pub use checksums::{ChecksumKeys, ChecksumsError};
 pub use open::open;

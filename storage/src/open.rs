@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::blob::BlobStore;
-use crate::checksum_keys::ChecksumKeys;
+use crate::checksums::ChecksumKeys;
 use crate::cloud::capabilities::{self, Capabilities, CapabilityAnswer, UnusableStore};
 use crate::cloud::client::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};

@@ -14,7 +14,7 @@ use roadstead_proto::domain::entry::ObjectKey;
 use crate::checksums::ChecksumBuilder;
 use crate::floor::FreeSpaceFloor;
 
-/// The unit in which readers verify a staged file: the least that they read at once. The checksums take 0.5 MB of memory for each GB.
+/// The unit in which readers verify a staged file: the least that they read at once. The checksums take 1 MB of memory for each GB.
 const READ_BLOCK_BYTES: usize = 16 * 1024;
 
 /// The file of a staged body. Every writer of the store's directory can change it, so reads are verified.

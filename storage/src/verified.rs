@@ -1,8 +1,8 @@
 //! Hashes bodies while they stream. The inner `put` commits only if the digest matches.
 //!
 //! Only bodies that their producer does not verify are hashed here. A fill already hashes what it downloads for its
-//! clients. Hashing again would cost more than the rest of the put (SHA-256 runs at some 1.8 GB/s per core, CRC-64 at
-//! 30 GB/s and more). The producer selects the kind of body by the constructor ([`PutBody::unchecked`] or
+//! clients. Hashing again would cost more than the rest of the put (SHA-256 runs at some 1.8 GB/s per core, BLAKE3 at
+//! 5 GB/s). The producer selects the kind of body by the constructor ([`PutBody::unchecked`] or
 //! [`PutBody::verified`]), so no setting can disable the check for all bodies.
 
 use std::ops::Range;

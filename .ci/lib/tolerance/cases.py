@@ -10,6 +10,8 @@ TLS_1_2 = {"maximum_version": TLSVersion.TLSv1_2}
 PSS = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest"
 UNKNOWN = "UnknownIssuer"
 WRONG_NAME = "not valid for name"
+WRONG_SIGNATURE = "a signature is wrong, or by an RSA key outside"
+UNSUPPORTED = "algorithm that is not supported"
 
 
 def root(*extensions: str, **options) -> Certificate:
@@ -44,31 +46,32 @@ def own_authority():
 
 def algorithms():
     usual = root()
-    for kind in "P-256", "P-384", "P-521", "1024", "2048":
+    for kind in "P-256", "P-384", "P-521", "2048":
         authority = root(kind=kind)
         for digest in "sha256", "sha384", "sha512":
             yield below(f"authority {kind} with {digest}", authority, options=f"-{digest}")
-    for kind, digest in ("1024", "sha256"), ("1024", "sha384"), ("1536", "sha512"), ("2048", "sha256"), ("2048", "sha512"):
-        yield below(f"authority {kind} with PSS and {digest}", root(kind=kind), options=f"-{digest} {PSS}")
-    for kind in "ed25519", "2047", "8200":
-        yield below(f"authority {kind}", root(kind=kind))
-    for kind in "P-256", "P-384", "P-521", "1024", "2048":
+    for digest in "sha256", "sha512":
+        yield below(f"authority 2048 with PSS and {digest}", root(kind="2048"), options=f"-{digest} {PSS}")
+    yield below("authority ed25519", root(kind="ed25519"))
+    for kind in "512", "1024", "8200":
+        yield below(f"authority {kind}", root(kind=kind), WRONG_SIGNATURE, is_as_skopeo=False)
+    for kind in "P-256", "P-384", "P-521", "2048":
         # A signature of another key of the same kind.
         forged = Certificate("forger", AUTHORITY, kind=kind, options="-subj /CN=root")
-        yield Case(f"authority {kind} forged", [leaf(forged, options="-sha512")], [root(kind=kind)], UNKNOWN)
-    for kind in "P-384", "P-521", "ed25519", "1024", "2048":
+        yield Case(f"authority {kind} forged", [leaf(forged, options="-sha512")], [root(kind=kind)], WRONG_SIGNATURE)
+    for kind in "P-384", "P-521", "ed25519", "2048":
         yield Case(f"server {kind}", [leaf(usual, kind=kind)], [usual])
         yield Case(f"server {kind} with TLS 1.2", [leaf(usual, kind=kind)], [usual], tls=TLS_1_2)
+    yield Case("server 1024", [leaf(usual, kind="1024")], [usual], "an RSA key needs 2048", is_as_skopeo=False)
     yield below("key exchange on P-521", usual, tls={"set_ecdh_curve": "secp521r1"})
     yield below("key exchange on P-521 with TLS 1.2", usual, tls={"set_ecdh_curve": "secp521r1", **TLS_1_2})
     rsa = root(kind="2048")
     without_null = leaf(rsa).changed(ALGORITHM, lambda field: encode(0x30, fields(field)[0]))
     yield Case("RSA without NULL in its identifier", [without_null], [rsa])
     for digest in "sha1", "md5":
-        yield below(f"signed with {digest}", rsa, "algorithm that is not supported", f"-{digest}")
-    yield below("authority on a Brainpool curve", root(kind="brainpoolP256r1"), "algorithm that is not supported")
-    yield below("authority P-224", root(kind="P-224"), "algorithm that is not supported", is_as_skopeo=False)
-    yield below("authority 512", root(kind="512"), UNKNOWN, is_as_skopeo=False)
+        yield below(f"signed with {digest}", rsa, UNSUPPORTED, f"-{digest}")
+    yield below("authority on a Brainpool curve", root(kind="brainpoolP256r1"), UNSUPPORTED)
+    yield below("authority P-224", root(kind="P-224"), UNSUPPORTED, is_as_skopeo=False)
     for title, tls in [
         ("only CBC", {"set_ciphers": "ECDHE-RSA-AES128-SHA", **TLS_1_2}),
         ("only RSA key exchange", {"set_ciphers": "AES128-GCM-SHA256", **TLS_1_2}),
@@ -82,11 +85,13 @@ def authorities():
     yield below("authority self-signed with MD5", root(kind="2048", options="-md5"))
     yield below("authority with the serial number 0", root(options="-set_serial 0"))
     yield below("authority with a negative serial number", root(options="-set_serial -5"), is_as_skopeo=False)
-    yield below("authority with a long serial number", root(options="-set_serial 0x" + "7f" * 30))
-    yield below("authority from 1950 to 9999", root().valid("50", "9999"))
-    yield below("authority with a unique identifier", root().changed(KEY, lambda key: key + encode(0x82, b"\0id")))
-    yield below("authority with a path length of 1000", Certificate("root", AUTHORITY + ",pathlen:1000"))
-    yield below("authority expired", root().valid("01", "02"), "authority in the chain has expired")
+    yield below("authority with a long serial number", root(options="-set_serial 0x" + "7f" * 30), "cannot be parsed", is_as_skopeo=False)
+    yield below("authority from 1970 to 9999", root().valid("70", "9999"))
+    yield below("authority from 1950", root().valid("50", "9999"), "cannot be parsed", is_as_skopeo=False)
+    unique = root().changed(KEY, lambda key: key + encode(0x82, b"\0id"))
+    yield below("authority with a unique identifier", unique, UNKNOWN, is_as_skopeo=False)
+    yield below("authority with a path length of 1000", Certificate("root", AUTHORITY + ",pathlen:1000"), "BadDer", is_as_skopeo=False)
+    yield below("authority expired", root().valid("01", "02"), "has expired")
     yield below("authority marked as none", Certificate("root", "basicConstraints=CA:FALSE"), "may not sign")
     yield below("authority without basic constraints", Certificate("root", "keyUsage=keyCertSign"), "may not sign")
     yield below("authority without keyCertSign", root("keyUsage=digitalSignature"), "may not sign")
@@ -97,7 +102,8 @@ def authorities():
     yield below("authority for some mail addresses", root(constrained + "permitted;email:example.com"))
     yield below("authority for other domains", root(constrained + "permitted;DNS:example.com"), "nameConstraints")
     yield below("authority not for this network", root(constrained + "excluded;IP:127.0.0.0/255.0.0.0"), "nameConstraints")
-    yield below("authority for a directory name", root("nameConstraints=permitted;dirName:name", "[name]", "O=example"))
+    directory = root("nameConstraints=permitted;dirName:name", "[name]", "O=example")
+    yield below("authority for a directory name", directory, "nameConstraints", is_as_skopeo=False)
     renewed = root()
     yield Case("authority expired and renewed", [leaf(renewed)], [root().valid("01", "02"), renewed])
 
@@ -105,22 +111,22 @@ def authorities():
 def chains():
     top = root()
 
-    def server(title: str, certificate: Certificate, error: str | None = None) -> Case:
-        return Case(f"server {title}", [certificate], [top], error)
+    def server(title: str, certificate: Certificate, error: str | None = None, **case) -> Case:
+        return Case(f"server {title}", [certificate], [top], error, **case)
 
     def through(title: str, middle: Certificate, error: str | None = None, trusted: Certificate = top) -> Case:
         return Case(f"intermediate {title}", [leaf(middle), middle], [trusted], error)
 
-    yield server("marked as an authority", leaf(top, AUTHORITY))
-    yield server("for any purpose", leaf(top, "extendedKeyUsage=anyExtendedKeyUsage"))
-    yield server("with critical policies", leaf(top, "certificatePolicies=critical,1.2.3.4"))
-    yield server("since the year 1", leaf(top).valid("0001", "2100"))
+    yield server("marked as an authority", leaf(top, AUTHORITY), "marked as an authority", is_as_skopeo=False)
+    yield server("for any purpose", leaf(top, "extendedKeyUsage=anyExtendedKeyUsage"), "not for servers", is_as_skopeo=False)
+    yield server("with critical policies", leaf(top, "certificatePolicies=critical,1.2.3.4"), "critical extension", is_as_skopeo=False)
+    yield server("since the year 1", leaf(top).valid("0001", "2100"), "before 1970", is_as_skopeo=False)
     yield server("with odd other names", Certificate("server", "subjectAltName=DNS:a_b:5000,DNS:*,IP:127.0.0.1", by=top))
     yield server("for another name", Certificate("server", "subjectAltName=DNS:example.com", by=top), WRONG_NAME)
     yield server("with its address as a domain", Certificate("server", "subjectAltName=DNS:127.0.0.1", by=top), WRONG_NAME)
-    yield server("of version 1", Certificate("127.0.0.1", by=top), WRONG_NAME)
+    yield server("of version 1", Certificate("127.0.0.1", by=top), "version 1")
     yield server("expired", leaf(top).valid("01", "02"), "has expired")
-    yield server("expired before 1970", leaf(top).valid("50", "60"), "has expired")
+    yield server("expired before 1970", leaf(top).valid("50", "60"), "before 1970")
     yield server("for clients", leaf(top, "extendedKeyUsage=clientAuth"), "not for servers")
     yield server("with an unknown critical extension", leaf(top, "1.2.3.4=critical,DER:0500"), "critical extension")
     middle = Certificate("middle", AUTHORITY, by=top)
@@ -133,7 +139,7 @@ def chains():
     yield through("expired", Certificate("middle", AUTHORITY, by=top).valid("01", "02"), "has expired")
     yield through("marked as no authority", Certificate("middle", "basicConstraints=CA:FALSE", by=top), "may not sign")
     yield through("without basic constraints", Certificate("middle", NAMES, by=top), "may not sign")
-    yield through("of version 1", Certificate("middle", by=top), "may not sign")
+    yield through("of version 1", Certificate("middle", by=top), "version 1")
     yield through("for clients", Certificate("middle", AUTHORITY, "extendedKeyUsage=clientAuth", by=top), "not for servers")
     yield through("within the path length", middle, trusted=Certificate("root", AUTHORITY + ",pathlen:1"))
     yield through("beyond the path length", middle, "pathlen", trusted=Certificate("root", AUTHORITY + ",pathlen:0"))

@@ -99,7 +99,7 @@ def compare(case: Case, roadstead: Roadstead) -> None:
     if status == 200:
         error = skopeo(f"{roadstead.host}/{PULL}/team/app-{len(results)}", "--tls-verify=false")
     if case.error and error:
-        is_right = eventually(lambda: case.error in roadstead.log()[logged:], seconds=2)
+        is_right = eventually(lambda: case.error in roadstead.log()[logged:] + error, seconds=2)
     else:
         is_right = not case.error and not error and bool(server.requests)
     agrees = bool(direct) == bool(error)
@@ -107,6 +107,10 @@ def compare(case: Case, roadstead: Roadstead) -> None:
     warning = next((line for line in roadstead.log()[logged:].splitlines() if " INFO " not in line), "")
     detail = f"log: {warning[-400:]}\n           through Roadstead: {str(error)[-200:]}\n           direct: {str(direct)[-200:]}"
     report(f"{case.title}: {verdict}", is_right and (agrees or not case.is_as_skopeo), detail)
+    if "pin the server" in roadstead.log()[logged:]:
+        roadstead.send("/api/v1/upstreams/1", "PATCH", {"ca": case.chain[0].pem})
+        error = skopeo(f"{roadstead.host}/{PULL}/team/app-{len(results)}", "--tls-verify=false")
+        report(f"{case.title}: accepted when pinned", not error, f"{error}\n{roadstead.log()[logged:]}")
 
 
 def other_settings() -> None:
@@ -143,6 +147,12 @@ def other_settings() -> None:
     ]:
         with Roadstead("", Server(Case("", [issued], [])).host, SSL_CERT_FILE=str(public.path)) as roadstead:
             report(title, roadstead.pulls() == is_valid, roadstead.log())
+    flat = Certificate("root", AUTHORITY + ",pathlen:0")
+    middle = Certificate("middle", AUTHORITY, by=flat)
+    for_clients = root("extendedKeyUsage=clientAuth")
+    for title, chain, authority in [("path length", [leaf(middle), middle], flat), ("purpose", [leaf(for_clients)], for_clients)]:
+        with Roadstead("", Server(Case("", chain, [])).host, SSL_CERT_FILE=str(authority.path)) as roadstead:
+            report(f"the {title} of an authority of the system applies", not roadstead.pulls(), roadstead.log())
     other = Certificate("other", "basicConstraints=CA:FALSE", "subjectAltName=DNS:other.example")
     with Roadstead("", Server(Case("", [leaf(other)], [])).host, SSL_CERT_FILE=str(other.path)) as roadstead:
         report("the installed certificate of a server signs no other", not roadstead.pulls(), roadstead.log())

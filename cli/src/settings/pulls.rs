@@ -13,7 +13,7 @@ use roadstead_gateway::server::ServerCertificate;
 use roadstead_gateway::upstream::connection::{Certificates, PemError, Transport};
 use roadstead_gateway::upstream::forbidden_address::ForbiddenAddress;
 use roadstead_gateway::upstream::network::NetworkPolicy;
-use roadstead_gateway::upstream::proxy::{Proxies, ProxyError};
+use roadstead_https::{Proxies, ProxyError};
 use roadstead_proto::domain::identity::{WebUrl, WebUrlError};
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::principal::TOKEN_PREFIX;

@@ -125,10 +125,25 @@ async fn no_proxy_bypasses_the_proxy() {
     let world = over_tls(|_| {}).await;
     let proxy = Proxy::open().await;
     let mut command = world.serve(&["--upstream", &world.upstream_arg(), "--upstream-ca", "ca.pem"]);
-    command.env("HTTPS_PROXY", proxy.url("")).env("NO_PROXY", "example.com,127.0.0.0/8");
+    command.env("HTTPS_PROXY", proxy.url("")).env("NO_PROXY", format!("example.com,{}", world.upstream.addr()));
     let roadstead = Roadstead::start(command);
     world.pull(&roadstead, TAG).await;
     assert!(proxy.tunnels().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_with_an_ipv6_address_is_reached_through_the_proxy() {
+    let world = over_tls(|_| {}).await;
+    let proxy = Proxy::open().await;
+    let upstream = world.upstream_arg().replace("127.0.0.1", "[::1]");
+    let mut command =
+        world.serve(&["--upstream", &upstream, "--upstream-ca", "ca.pem", "--allow-upstream-network", "::1/128"]);
+    command.env("HTTPS_PROXY", proxy.url("me:hunter2@"));
+    let roadstead = Roadstead::start(command);
+    world.pull(&roadstead, TAG).await;
+    let tunnel = &proxy.tunnels()[0];
+    assert_eq!(tunnel.to, format!("[::1]:{}", world.upstream.addr().port()));
+    assert_eq!(tunnel.authorization.as_deref(), Some("Basic bWU6aHVudGVyMg=="));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,7 @@
 //! | `replaceable_exchange` | replaces the transport when certificate files change |
 //! | [`connection`] | settings by host: trusted CAs, client certificate, HTTP version; the longest silence |
 //! | [`network`] | which addresses upstreams may not have (private, loopback, …); the limit on DNS lookups |
-//! | [`proxy`] | `HTTPS_PROXY`, `NO_PROXY` and others: which variable wins, and which values are invalid |
+//! | `ipv6_tunnel` | the client for `https://[IPv6]` behind a proxy |
 //! | [`challenge`] | parses the `WWW-Authenticate` of a registry, and prefers Bearer to Basic (pure) |
 //! | [`token`] | bearer tokens of registries: how long they are cached, and which token realms may get the password |
 //! | [`deadline`] | the remaining time of a request, without its waits in this gateway; the half of it that one of several upstreams gets |
@@ -57,13 +57,13 @@ pub mod error;
 pub mod forbidden_address;
 mod headers;
 pub mod http_exchange;
+mod ipv6_tunnel;
 mod last_failure;
 mod link;
 pub mod listing;
 pub mod manifest_requests;
 pub mod named_exchange;
 pub mod network;
-pub mod proxy;
 pub mod rate_limit;
 mod redirect;
 pub(crate) mod referrers_index;

@@ -13,18 +13,19 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
-use http::{HeaderValue, Uri, Version};
-use hyper_util::client::proxy::matcher::Matcher;
+use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, USER_AGENT};
+use http::{HeaderValue, Version};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use roadstead_https::Proxies;
 use roadstead_proto::domain::limits;
 use roadstead_proto::domain::upstream::UpstreamUrl;
-use url::Url;
+use url::{Host, Url};
 
 use super::connection::{Certificates, ConnectionSettings, HttpVersion, Transport};
 use super::http_exchange::{ExchangeError, HttpExchange, HttpRequest, HttpResponse};
+use super::ipv6_tunnel::{TunnelClient, tunnel_client};
 use super::network::{GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, on_behalf_of};
-use super::proxy::Proxies;
-use super::transport_error::{chain, exchange_error};
+use super::transport_error::{chain, connection_error, exchange_error};
 use crate::upstream::forbidden_address::ForbiddenAddress;
 
 /// How long an unused connection to an upstream is kept. Common load balancers close theirs after 60 s. The gateway
@@ -43,6 +44,7 @@ const UPSTREAM_HTTP2_CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
 const UPSTREAM_HTTP2_PING_EVERY: Duration = Duration::from_secs(10);
 /// How long a ping may stay unanswered while nothing else arrives.
 const UPSTREAM_HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(5);
+const AGENT: &str = concat!("roadstead/", env!("CARGO_PKG_VERSION"));
 
 /// Sends HTTP requests with reqwest. Follows no redirects, which the upstream client handles.
 #[derive(Clone)]
@@ -51,15 +53,13 @@ pub struct ReqwestExchange {
     kept_origins: Arc<Mutex<KeptOrigins>>,
     /// By host, as URLs write it, and port. Never changed, so it is read without a lock.
     by_host: HashMap<String, Vec<(u16, Clients)>>,
-    /// The proxies that reqwest uses too, to name them in errors.
-    proxies: Arc<Matcher>,
     resolver: Arc<GuardedResolver>,
     transport: Arc<Transport>,
     by_ca: Arc<Mutex<ClientsByCa>>,
 }
 
 impl fmt::Debug for ReqwestExchange {
-    // Clients contain keys, and proxies contain passwords.
+    // Clients contain keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReqwestExchange").field("hosts", &self.by_host.keys()).finish_non_exhaustive()
     }
@@ -75,6 +75,7 @@ pub struct TransportError(String);
 struct Clients {
     small: reqwest::Client,
     bulk: reqwest::Client,
+    ipv6_tunnel: Option<TunnelClient>,
 }
 
 /// The origins whose idle connections are kept, and when each was last used. Redirects can lead to any number of
@@ -114,8 +115,9 @@ impl ReqwestExchange {
 
     /// Like [`Self::new`], with this name resolver.
     pub fn resolving(transport: &Transport, names: Arc<dyn NameResolver>) -> Result<Self, TransportError> {
-        let proxies = Proxies::from_environment(|name| std::env::var_os(name)).unwrap_or_default();
-        let resolver = Arc::new(GuardedResolver::new(names, transport.network.clone(), proxies.hosts()));
+        let proxies = [&Proxies::of_process().https, &Proxies::of_process().http].into_iter().flatten();
+        let proxies = proxies.filter_map(|proxy| proxy.target.uri().host()).map(str::to_owned).collect();
+        let resolver = Arc::new(GuardedResolver::new(names, transport.network.clone(), proxies));
         let default_settings = ConnectionSettings::default();
         let mut built = vec![(&default_settings, Clients::new(transport, &default_settings, &resolver)?)];
         let mut by_host: HashMap<String, Vec<(u16, Clients)>> = HashMap::new();
@@ -137,7 +139,6 @@ impl ReqwestExchange {
             default_clients,
             kept_origins: Arc::default(),
             by_host,
-            proxies: Arc::new(Matcher::from_system()),
             resolver,
             transport: Arc::new(transport.clone()),
             by_ca: Arc::default(),
@@ -172,16 +173,6 @@ impl ReqwestExchange {
         by_ca.insert(key, clients.clone());
         Ok(clients)
     }
-
-    /// The proxy on the way to a URL, without its credentials.
-    fn proxy(&self, url: &Url) -> Option<String> {
-        let uri: Uri = url.as_str().parse().ok()?;
-        let proxy = self.proxies.intercept(&uri)?;
-        proxy.uri().authority().map(|authority| match authority.as_str().rsplit_once('@') {
-            Some((_, address)) => address.to_owned(),
-            None => authority.to_string(),
-        })
-    }
 }
 
 impl Clients {
@@ -193,7 +184,14 @@ impl Clients {
         let build = |http| client(transport, settings, http, resolver).map_err(|error| TransportError(chain(&error)));
         let small = build(settings.http)?;
         let bulk = if settings.http == HttpVersion::Auto { build(HttpVersion::Http1)? } else { small.clone() };
-        Ok(Self { small, bulk })
+        let ipv6_tunnel = Proxies::of_process().https.as_ref().map(|proxy| {
+            let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
+            let http = if settings.http == HttpVersion::Auto { HttpVersion::Http1 } else { settings.http };
+            let mut builder = hyper_util::client::legacy::Builder::new(TokioExecutor::new());
+            builder.pool_timer(TokioTimer::new()).pool_idle_timeout(UPSTREAM_CONNECTION_IDLE);
+            tunnel_client(&builder, proxy, roadstead_https::tls_config(authorities, settings.identity.as_ref(), http))
+        });
+        Ok(Self { small, bulk, ipv6_tunnel })
     }
 }
 
@@ -208,7 +206,6 @@ fn client(
         .redirect(reqwest::redirect::Policy::none())
         .dns_resolver(Arc::new(SharedResolver(Arc::clone(resolver))))
         .connect_timeout(limits::UPSTREAM_CONNECT_TIMEOUT)
-        .read_timeout(transport.idle_timeout)
         .pool_idle_timeout(UPSTREAM_CONNECTION_IDLE)
         .pool_max_idle_per_host(UPSTREAM_CONNECTIONS_IDLE_MAX)
         .tcp_nodelay(true)
@@ -216,17 +213,21 @@ fn client(
         .http2_initial_connection_window_size(UPSTREAM_HTTP2_CONNECTION_WINDOW)
         .http2_keep_alive_interval(UPSTREAM_HTTP2_PING_EVERY)
         .http2_keep_alive_timeout(UPSTREAM_HTTP2_PING_TIMEOUT)
-        .user_agent(concat!("roadstead/", env!("CARGO_PKG_VERSION")))
+        .user_agent(AGENT)
         .build()
 }
 
 /// A body without a length ends with the connection. Some servers close it without the alert of TLS, and Go accepts that. A
 /// truncated body is noticed by its digest or its JSON, as it is without TLS.
-fn body(response: reqwest::Response) -> impl Stream<Item = reqwest::Result<Bytes>> {
+fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Result<Bytes, ExchangeError>> {
     let has_end = response.version() > Version::HTTP_11
         || [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
-    response.bytes_stream().take_while(move |chunk| {
+    let chunks = response.bytes_stream().take_while(move |chunk| {
         ready(has_end || !chunk.as_ref().is_err_and(|error| chain(error).contains("without sending TLS close_notify")))
+    });
+    futures::stream::try_unfold(chunks, move |mut chunks| async move {
+        let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::Timeout(idle))?;
+        Ok(next.map_err(|error| exchange_error(error, idle, None))?.map(|chunk| (chunk, chunks)))
     })
 }
 
@@ -235,13 +236,13 @@ impl HttpExchange for ReqwestExchange {
     async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
         let url = url.api("");
         // Behind a proxy, the proxy resolves names.
-        let is_proxied = self.proxy(&url).is_some();
+        let is_proxied = Proxies::of_process().for_url(&url).is_some();
         self.resolver.check_address(&url, is_proxied).await
     }
 
     async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
         let url = url.api("");
-        self.resolver.reveals_network(&url, self.proxy(&url).is_some()).await
+        self.resolver.reveals_network(&url, Proxies::of_process().for_url(&url).is_some()).await
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
@@ -258,10 +259,10 @@ impl ReqwestExchange {
             let remedy = "see client_certificate_groups in its [[upstream_connection]]";
             return Err(ExchangeError::Connection(format!("group {group} may not use this host ({remedy})")));
         }
-        let is_proxied = |url: &Url| self.proxy(url).is_some();
+        let proxy = Proxies::of_process().for_url(&url);
         let reach = match referred_by {
             None => NetworkReach::of_caller(),
-            Some(referred_by) => self.resolver.reach(referred_by, (&url, is_proxied(&url))).await?,
+            Some(referred_by) => self.resolver.reach(referred_by, (&url, proxy.is_some())).await?,
         };
         let configured = self.clients(&url);
         // Poisoning is ignored: no critical section leaves an inconsistent value.
@@ -278,17 +279,22 @@ impl ReqwestExchange {
         if let Some(content) = content {
             request = request.body(content);
         }
-        let sent = request.send();
-        let response = tokio::time::timeout(timeout, reach.limit(sent))
-            .await
-            .map_err(|_| ExchangeError::Timeout(timeout))?
-            .map_err(|error| exchange_error(error, timeout, self.proxy(&url)))?;
+        let needs_tunnel = proxy.is_some() && url.scheme() == "https" && matches!(url.host(), Some(Host::Ipv6(_)));
+        let sent = async {
+            let failed = |error| exchange_error(error, timeout, proxy);
+            let Some(tunnel) = clients.ipv6_tunnel.as_ref().filter(|_| needs_tunnel) else {
+                return request.send().await.map_err(failed);
+            };
+            let request = request.header(USER_AGENT, AGENT).build().and_then(TryInto::try_into).map_err(failed)?;
+            let response = tunnel.request(request).await.map_err(|error| connection_error(&error, true, proxy))?;
+            Ok(response.map(reqwest::Body::wrap).into())
+        };
+        let response =
+            tokio::time::timeout(timeout, reach.limit(sent)).await.map_err(|_| ExchangeError::Timeout(timeout))??;
         let status = response.status();
         let headers = response.headers().clone();
-        let remote = response.remote_addr().filter(|_| !is_proxied(&url)).map(|address| address.ip());
-        let idle = self.transport.idle_timeout;
-        let body = body(response).map_err(move |error| exchange_error(error, idle, None)).boxed();
-        Ok(HttpResponse { status, headers, remote, body })
+        let remote = response.remote_addr().filter(|_| proxy.is_none()).map(|address| address.ip());
+        Ok(HttpResponse { status, headers, remote, body: body(response, self.transport.idle_timeout).boxed() })
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use roadstead_https::Proxy;
+
 use super::forbidden_address::ForbiddenAddress;
 use super::http_exchange::ExchangeError;
 use super::network::Unresolved;
@@ -51,7 +53,7 @@ const CLOSED_CONNECTION_TEXTS: [&str; 4] =
 /// Advice for a TLS session that could not be established, if the cause is known.
 ///
 /// The text decides, because the HTTP/2 client passes on nothing else of a connection error.
-fn remedy(error: &reqwest::Error, text: &str, over_tls: bool) -> Option<&'static str> {
+fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool) -> Option<&'static str> {
     if text.contains("invalid peer certificate: UnknownIssuer") {
         return Some(SEE_AUTHORITIES);
     }
@@ -74,7 +76,7 @@ fn remedy(error: &reqwest::Error, text: &str, over_tls: bool) -> Option<&'static
     (over_tls && is_closed).then_some(SEE_IDENTITY_PERHAPS)
 }
 
-pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Option<String>) -> ExchangeError {
+pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Option<&Proxy>) -> ExchangeError {
     if error.is_timeout() && !error.is_connect() {
         return ExchangeError::Timeout(timeout);
     }
@@ -87,12 +89,19 @@ pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Op
         return ExchangeError::Connection(unresolved.to_string());
     }
     // The URL of a redirect target contains a signature.
-    let error = error.without_url();
-    let mut text = chain(&error);
-    if let Some(remedy) = remedy(&error, &text, over_tls) {
+    connection_error(&error.without_url(), over_tls, proxy.filter(|_| connecting))
+}
+
+pub(super) fn connection_error(
+    error: &(dyn std::error::Error + 'static),
+    over_tls: bool,
+    proxy: Option<&Proxy>,
+) -> ExchangeError {
+    let mut text = chain(error);
+    if let Some(remedy) = remedy(error, &text, over_tls) {
         text = format!("{text} ({remedy})");
     }
-    if let (true, Some(proxy)) = (connecting, proxy) {
+    if let Some(proxy) = proxy.and_then(|proxy| proxy.target.uri().authority()) {
         text = format!("through the proxy {proxy} that the environment names: {text}");
     }
     ExchangeError::Connection(text)

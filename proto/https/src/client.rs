@@ -7,6 +7,7 @@ use rustls::sign::SingleCertAndKey;
 
 use crate::key_exchange::P521;
 use crate::pem::{Certificates, ClientIdentity};
+use crate::proxy::Proxies;
 use crate::verifier::Verifier;
 
 /// Most header lines of a response. The default of hyper is 100, and Go limits only their size.
@@ -31,33 +32,43 @@ pub fn client_builder<'a>(
     identity: Option<&ClientIdentity>,
     http: HttpVersion,
 ) -> reqwest::ClientBuilder {
-    let builder = reqwest::Client::builder()
+    let builder = Proxies::of_process()
+        .client_builder()
+        .tls_backend_preconfigured(tls_config(authorities, identity, http))
         .http1_allow_obsolete_multiline_headers_in_responses(true)
         .http1_allow_spaces_after_header_name_in_responses(true)
         .http1_ignore_invalid_headers_in_responses(true)
         .http1_max_headers(RESPONSE_HEADERS_MAX);
-    let (builder, protocols) = match http {
-        HttpVersion::Auto => (builder, &["h2", "http/1.1"][..]),
-        HttpVersion::Http1 => (builder.http1_only(), &["http/1.1"][..]),
-        HttpVersion::Http2 => (builder.http2_prior_knowledge(), &["h2"][..]),
-    };
-    let mut tls = tls(Verifier::new(authorities), identity);
-    tls.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-    builder.tls_backend_preconfigured(tls)
+    match http {
+        HttpVersion::Auto => builder,
+        HttpVersion::Http1 => builder.http1_only(),
+        HttpVersion::Http2 => builder.http2_prior_knowledge(),
+    }
 }
 
-fn tls(verifier: Verifier, identity: Option<&ClientIdentity>) -> ClientConfig {
+/// The TLS settings of [`client_builder`].
+pub fn tls_config<'a>(
+    authorities: impl IntoIterator<Item = &'a Certificates>,
+    identity: Option<&ClientIdentity>,
+    http: HttpVersion,
+) -> ClientConfig {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.kx_groups.push(&P521);
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    match identity {
+        .with_custom_certificate_verifier(Arc::new(Verifier::new(authorities)));
+    let mut tls = match identity {
         Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key()))),
         None => builder.with_no_client_auth(),
-    }
+    };
+    tls.alpn_protocols = match http {
+        HttpVersion::Auto => vec!["h2".into(), "http/1.1".into()],
+        HttpVersion::Http1 => vec!["http/1.1".into()],
+        HttpVersion::Http2 => vec!["h2".into()],
+    };
+    tls
 }
 
 /// What the operator can do, if the text of an error shows a server that these clients do not support.
@@ -74,6 +85,12 @@ pub fn advice(error: &str) -> Option<&'static str> {
         Some(
             "the response has to begin like `HTTP/1.1 200`, with one space: check the port and the scheme, or put a reverse \
              proxy in front of the server",
+        )
+    } else if error.contains("invalid peer certificate: BadSignature") {
+        Some("the server needs the private key of its certificate, and an RSA key needs 2048 to 8192 bits")
+    } else if error.contains("Invalid Server Name") {
+        Some(
+            "this client cannot reach an IPv6 address through a proxy: use a host name, or add the address to NO_PROXY",
         )
     } else {
         None
@@ -105,7 +122,7 @@ mod tests {
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(presented));
         let trusted = Certificates::from_pem(certificate.pem().as_bytes()).unwrap();
-        let client = Arc::new(tls(Verifier::new([&trusted]), None));
+        let client = Arc::new(tls_config([&trusted], None, HttpVersion::Auto));
         let mut sender = Connection::from(ClientConnection::new(client, "registry".try_into().unwrap())?);
         let mut receiver = Connection::from(ServerConnection::new(Arc::new(server))?);
         while sender.is_handshaking() || receiver.is_handshaking() {

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use pem::{EncodeConfig, LineEnding, Pem};
 use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::rpc::identity::first_expiry;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-
-use crate::certificate::Certificate;
+use x509_cert::Certificate;
+use x509_cert::der::{Decode as _, Encode as _};
 
 /// Why a PEM text is invalid. The text is never shown, because it may be a private key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +18,9 @@ pub enum PemError {
     #[error("it holds no readable PEM certificate (`-----BEGIN CERTIFICATE-----`)")]
     NoCertificate,
     /// A certificate that cannot be parsed, by its position from 1.
-    #[error("its certificate number {0} cannot be parsed")]
+    #[error(
+        "its certificate number {0} cannot be parsed: it needs dates from 1970 on, and a serial number of at most 20 bytes"
+    )]
     BadCertificate(usize),
     #[error(
         "it holds no readable PEM private key (`-----BEGIN PRIVATE KEY-----`, `-----BEGIN RSA PRIVATE KEY-----` or `-----BEGIN EC PRIVATE KEY-----`)"
@@ -43,7 +45,7 @@ impl Certificates {
     /// All certificates of a PEM text.
     pub fn from_pem(pem: &[u8]) -> Result<Self, PemError> {
         let certificates = certificates(pem)?;
-        match certificates.iter().position(|der| Certificate::parse(der).is_none()) {
+        match certificates.iter().position(|der| Certificate::from_der(der).is_err()) {
             Some(index) => Err(PemError::BadCertificate(index + 1)),
             None => Ok(Self(certificates)),
         }
@@ -91,8 +93,9 @@ impl ClientIdentity {
         let provider = rustls::crypto::ring::default_provider();
         let key = provider.key_provider.load_private_key(key).map_err(|_| PemError::UnusableKey)?;
         // `CertifiedKey::keys_match` refuses version 1, which `openssl x509 -req` creates without extensions.
-        let certified = Certificate::parse(&chain[0]).ok_or(PemError::BadCertificate(1))?.key_info;
-        if key.public_key().is_none_or(|public| *public != *certified) {
+        let certified = Certificate::from_der(&chain[0]).map_err(|_| PemError::BadCertificate(1))?;
+        let certified = certified.tbs_certificate().subject_public_key_info().to_der().ok();
+        if key.public_key().is_none_or(|public| Some(&*public) != certified.as_deref()) {
             return Err(PemError::OtherKey);
         }
         Ok(Self(Arc::new(CertifiedKey::new(chain, key))))
@@ -124,20 +127,12 @@ impl fmt::Debug for ClientIdentity {
 }
 
 fn section(kind: &str, der: &[u8]) -> String {
-    let text = STANDARD.encode(der);
-    // Base64 is ASCII. RFC 7468 has lines of 64 characters.
-    let lines: Vec<&str> = (0..text.len()).step_by(64).map(|at| &text[at..text.len().min(at + 64)]).collect();
-    format!("-----BEGIN {kind}-----\n{}\n-----END {kind}-----\n", lines.join("\n"))
+    pem::encode_config(&Pem::new(kind, der), EncodeConfig::new().set_line_ending(LineEnding::LF))
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let found = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     found.ok().filter(|found| !found.is_empty()).ok_or(PemError::NoCertificate)
-}
-
-fn first_expiry(certificates: &[CertificateDer<'_>]) -> Option<Timestamp> {
-    let not_after = certificates.iter().filter_map(|der| Certificate::parse(der)).map(|parsed| parsed.not_after).min();
-    not_after.map(|not_after| Timestamp::default().after(not_after))
 }
 
 #[cfg(test)]

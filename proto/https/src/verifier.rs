@@ -1,60 +1,37 @@
-//! Verifies the certificate of a server, and its signature in the handshake.
-//!
-//! Chains to the authorities of the system are checked by webpki, which implements the rules for public authorities.
-//! Private certificates often break those rules, and webpki has no settings for that. So chains to configured authorities
-//! are checked by [`chain`].
+//! Verifies the certificate of a server. webpki builds and checks its chain, unless the certificate is pinned: it is itself
+//! among the configured authorities or those of the system.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::verify_tls13_signature_with_raw_key;
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, OtherError, SignatureScheme};
+use webpki::{EndEntityCert, Error, KeyUsage, RequiredEkuNotFoundContext, VerifiedPath, anchor_from_trusted_cert};
+use x509_cert::der::Decode as _;
+use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_SERVER_AUTH};
+use x509_cert::ext::pkix::{self, BasicConstraints, ExtendedKeyUsage};
+use x509_cert::{Certificate, Version};
 
-use crate::certificate::Certificate;
-use crate::chain;
+use crate::budget::{Budget, Budgeted};
 use crate::pem::Certificates;
 use crate::signatures::ALGORITHMS;
 
+/// Most bytes of a chain times bytes of name constraints: webpki compares each name with each constraint.
+const NAME_COMPARISONS_MAX: usize = 8192 * 4096;
+
 /// Read once, and shared by all clients.
-static SYSTEM: LazyLock<SystemAuthorities> = LazyLock::new(SystemAuthorities::read);
-
-struct SystemAuthorities {
-    certificates: Vec<CertificateDer<'static>>,
-    roots: RootCertStore,
-}
-
-impl SystemAuthorities {
-    fn read() -> Self {
-        let found = rustls_native_certs::load_native_certs();
-        if found.certs.is_empty() {
-            tracing::warn!(
-                errors = ?found.errors,
-                "the system has no certificate authorities, so public servers are not trusted: install ca-certificates, or \
-                 set SSL_CERT_FILE"
-            );
-        }
-        let mut roots = RootCertStore::empty();
-        // webpki would let the installed certificate of one server sign for all others.
-        let may_sign = |der: &&CertificateDer<'_>| Certificate::parse(der).is_none_or(|parsed| parsed.may_sign());
-        roots.add_parsable_certificates(found.certs.iter().filter(may_sign).cloned());
-        Self { certificates: found.certs, roots }
+static SYSTEM: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
+    let found = rustls_native_certs::load_native_certs();
+    if found.certs.is_empty() {
+        tracing::warn!(
+            errors = ?found.errors,
+            "the system has no certificate authorities, so public servers are not trusted: install ca-certificates, or set \
+             SSL_CERT_FILE"
+        );
     }
-
-    fn verify(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        let leaf = ParsedCertificate::try_from(leaf)?;
-        verify_server_cert_signed_by_trust_anchor(&leaf, &self.roots, intermediates, now, ALGORITHMS.all)?;
-        verify_server_name(&leaf, host)
-    }
-}
+    found.certs
+});
 
 #[derive(Debug)]
 pub(crate) struct Verifier {
@@ -67,22 +44,136 @@ impl Verifier {
         LazyLock::force(&SYSTEM);
         Self { configured: authorities.into_iter().flat_map(Certificates::iter).cloned().collect() }
     }
+
+    fn trusted(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.configured.iter().chain(&*SYSTEM)
+    }
+
+    fn verify_chain(
+        &self,
+        leaf: &EndEntityCert<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let (trusted, anchors): (Vec<_>, Vec<_>) =
+            self.trusted().filter_map(|der| Some((der, anchor_from_trusted_cert(der).ok()?))).unzip();
+        let issuers = others.iter().filter_map(|der| anchor_from_trusted_cert(der).ok()).chain(anchors.clone());
+        let constraints: usize = issuers.filter_map(|issuer| Some(issuer.name_constraints?.len())).sum();
+        if others.iter().fold(leaf.der().len(), |sum, der| sum + der.len()) * constraints > NAME_COMPARISONS_MAX {
+            return Err(Error::MaximumNameConstraintComparisonsExceeded);
+        }
+        // webpki takes only the name, the key and the name constraints of an anchor, and ignores the key usage of all issuers.
+        let check_issuers = |path: &VerifiedPath<'_>| {
+            let anchor = anchors.element_offset(path.anchor()).ok_or(Error::UnknownIssuer)?;
+            let issuers = path.intermediate_certificates().map(webpki::Cert::der).chain([trusted[anchor].clone()]);
+            issuers.enumerate().try_for_each(|(below, der)| check_issuer(&der, below, now))
+        };
+        let budget = Budget::default();
+        let algorithms = webpki::ALL_VERIFICATION_ALGS.iter().chain(ALGORITHMS.all);
+        let algorithms: Vec<_> = algorithms.map(|algorithm| Budgeted(*algorithm, &budget)).collect();
+        let algorithms: Vec<_> = algorithms.iter().map(|algorithm| algorithm as _).collect();
+        match leaf.verify_for_usage(&algorithms, &anchors, others, now, &budget, None, Some(&check_issuers)) {
+            Err(_) if budget.is_exceeded() => Err(Error::MaximumPathBuildCallsExceeded),
+            // `openssl req -x509` marks a self-signed certificate as an authority.
+            Err(Error::CaUsedAsEndEntity) if leaf.issuer() == leaf.subject() => Err(Error::UnknownIssuer),
+            verified => verified.map(drop),
+        }
+    }
+}
+
+/// Checks that a certificate is valid now, and for servers.
+fn check_alone(der: &[u8], time: UnixTime) -> Result<Certificate, Error> {
+    let certificate = Certificate::from_der(der).map_err(|_| Error::BadDer)?;
+    let fields = certificate.tbs_certificate();
+    let not_before = UnixTime::since_unix_epoch(fields.validity().not_before.to_unix_duration());
+    let not_after = UnixTime::since_unix_epoch(fields.validity().not_after.to_unix_duration());
+    match fields.get_extension().map_err(|_| Error::BadDer)? {
+        _ if time < not_before => Err(Error::CertNotValidYet { time, not_before }),
+        _ if time > not_after => Err(Error::CertExpired { time, not_after }),
+        Some((_, ExtendedKeyUsage(ids)))
+            if !ids.contains(&ID_KP_SERVER_AUTH) && !ids.contains(&ANY_EXTENDED_KEY_USAGE) =>
+        {
+            let required = KeyUsage::server_auth();
+            Err(Error::RequiredEkuNotFoundContext(RequiredEkuNotFoundContext { required, present: Vec::new() }))
+        }
+        _ => Ok(certificate),
+    }
+}
+
+/// Checks that a certificate may sign for a server, with this many intermediate certificates `below` it.
+fn check_issuer(der: &CertificateDer<'_>, below: usize, now: UnixTime) -> Result<(), Error> {
+    let certificate = check_alone(der, now)?;
+    let fields = certificate.tbs_certificate();
+    // Version 1 has no extensions, and webpki accepts it only as an anchor.
+    if fields.version() == Version::V1 {
+        return Ok(());
+    }
+    // Refuses unknown critical extensions.
+    EndEntityCert::try_from(der)?;
+    let usage = fields.get_extension::<pkix::KeyUsage>().map_err(|_| Error::BadDer)?;
+    match fields.get_extension().map_err(|_| Error::BadDer)? {
+        Some((_, BasicConstraints { path_len_constraint: Some(most), .. })) if below > most.into() => {
+            Err(Error::PathLenConstraintViolated)
+        }
+        Some((_, BasicConstraints { ca: true, .. })) if usage.is_none_or(|(_, usage)| usage.key_cert_sign()) => Ok(()),
+        _ => Err(Error::EndEntityUsedAsCa),
+    }
+}
+
+/// Says why a certificate is refused and what to do. `can_pin` is false for errors that pinning does not avoid.
+fn refusal(error: Error, can_pin: bool) -> rustls::Error {
+    let other = format!("webpki reports {error:.60}");
+    let (reason, can_pin) = match error {
+        // Each client advises its own setting for this error.
+        Error::UnknownIssuer => return rustls::CertificateError::UnknownIssuer.into(),
+        Error::CertNotValidForName(webpki::InvalidNameContext { expected, presented }) => {
+            let presented = presented.iter().take(20).map(|name| name.replace(char::is_control, "?")).collect();
+            return rustls::CertificateError::NotValidForNameContext { expected, presented }.into();
+        }
+        Error::CertExpired { .. } | Error::InvalidCertValidity => ("it or an issuer has expired: renew it", false),
+        Error::CertNotValidYet { .. } => ("it or an issuer is not valid yet: check the clocks", false),
+        Error::RequiredEkuNotFoundContext(_) => ("it or an issuer is not for servers: see its extendedKeyUsage", false),
+        Error::BadDerTime => ("it or an issuer has a date before 1970 or an invalid one: issue it again", false),
+        Error::UnsupportedCertVersion => ("it or an issuer has version 1: issue it again, with extensions", can_pin),
+        Error::UnsupportedCriticalExtension => {
+            ("it or an issuer has an unknown critical extension: remove it", can_pin)
+        }
+        Error::CaUsedAsEndEntity => ("it is marked as an authority: issue it with CA:FALSE", can_pin),
+        Error::EndEntityUsedAsCa => ("an issuer may not sign: it needs CA:TRUE and keyCertSign", can_pin),
+        Error::PathLenConstraintViolated => ("an issuer allows fewer intermediates: see its pathlen", can_pin),
+        Error::NameConstraintViolation => ("an issuer may not sign for its names: see its nameConstraints", can_pin),
+        Error::InvalidSignatureForPublicKey => {
+            ("a signature is wrong, or by an RSA key outside 2048 to 8192 bits", can_pin)
+        }
+        Error::UnsupportedSignatureAlgorithmContext(_) | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            ("an issuer uses an algorithm that is not supported: use SHA-2 with RSA or P-256, P-384, P-521", can_pin)
+        }
+        Error::MaximumPathBuildCallsExceeded | Error::MaximumNameConstraintComparisonsExceeded => {
+            ("its chain takes too long to check: send fewer certificates", can_pin)
+        }
+        _ => (other.as_str(), can_pin),
+    };
+    let pin = if can_pin { "; or pin the server: give its own certificate as its certificate authority" } else { "" };
+    // `CertificateError::Other` would print the debug form of the text.
+    let text: Box<dyn std::error::Error + Send + Sync> = format!("invalid peer certificate: {reason}{pin}").into();
+    rustls::Error::Other(OtherError(Arc::from(text)))
 }
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        leaf: &CertificateDer<'_>,
+        der: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if SYSTEM.verify(leaf, intermediates, host, now).is_err() {
-            // Operators also install the self-signed certificate of a server as an authority of the system.
-            let is_installed = SYSTEM.certificates.contains(leaf);
-            let authorities = if is_installed { std::slice::from_ref(leaf) } else { &self.configured };
-            chain::verify(leaf, intermediates, authorities, host, now)?;
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let leaf = EndEntityCert::try_from(der).map_err(|error| refusal(error, false))?;
+        leaf.verify_is_valid_for_subject_name(host).map_err(|error| refusal(error, false))?;
+        if self.trusted().any(|trusted| trusted == der) {
+            check_alone(der, now).map_err(|error| refusal(error, false))?;
+        } else {
+            self.verify_chain(&leaf, intermediates, now).map_err(|error| refusal(error, true))?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -92,13 +183,8 @@ impl ServerCertVerifier for Verifier {
         message: &[u8],
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let leaf = Certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?;
-        let offered = ALGORITHMS.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        let (_, algorithms) = offered.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-        let algorithm = algorithms.iter().find(|algorithm| *algorithm.public_key_alg_id() == *leaf.key_algorithm);
-        let is_valid = algorithm.is_some_and(|it| it.verify_signature(leaf.key, message, signed.signature()).is_ok());
-        if is_valid { Ok(HandshakeSignatureValid::assertion()) } else { Err(CertificateError::BadSignature.into()) }
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, leaf, signed, &ALGORITHMS)
     }
 
     fn verify_tls13_signature(
@@ -106,12 +192,15 @@ impl ServerCertVerifier for Verifier {
         message: &[u8],
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let leaf = Certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?;
-        verify_tls13_signature_with_raw_key(message, &leaf.key_info.into(), signed, &ALGORITHMS)
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, leaf, signed, &ALGORITHMS)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         ALGORITHMS.supported_schemes()
     }
 }
+
+#[cfg(test)]
+#[path = "verifier_tests.rs"]
+mod tests;

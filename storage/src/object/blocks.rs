@@ -18,8 +18,7 @@ use roadstead_proto::domain::entry::ObjectKey;
 use roadstead_proto::offload::offload;
 
 use super::pool::Pool;
-use crate::checksum_keys::ChecksumKeys;
-use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, Checksums};
+use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::key;
 use crate::object::error::translate;

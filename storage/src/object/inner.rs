@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use super::local::{LocalDirectory, LocalError};
 use super::pool::Pool;
 use super::writers::Writers;
-use crate::checksum_keys::ChecksumKeys;
+use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::memory::ChecksumMemory;

@@ -36,23 +36,22 @@ async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums
     };
     // Checked before anything is read, so that stored data never determines how much memory is allocated.
     if response.meta.size != encoded_len(size) {
-        return Err(unusable(ChecksumsError::Length));
+        return Err(unusable(ChecksumsError::Invalid));
     }
     let stored = response.bytes().await.map_err(|error| translate(Operation::Get, key, error))?;
-    Checksums::decode(&stored, &inner.checksum_keys, &key.digest, size).map(Arc::new).map_err(unusable)
+    Checksums::decode(&stored, &inner.checksum_keys, &key.digest, size)
+        .map(Arc::new)
+        .ok_or_else(|| unusable(ChecksumsError::Invalid))
 }
 
 /// Stores the checksums of a large object.
 pub(super) async fn store(inner: &Inner, key: &ObjectKey, checksums: &Checksums) -> Result<(), StorageError> {
-    let mut nonce = [0; 12];
-    getrandom::fill(&mut nonce)
-        .map_err(|error| StorageError::unavailable(Operation::Put, std::io::Error::other(error.to_string())))?;
-    let stored = inner.store.put(&key::checksums_path(key), checksums.encode(&key.digest, nonce).into()).await;
+    let stored = inner.store.put(&key::checksums_path(key), checksums.encode(&key.digest).into()).await;
     stored.map(drop).map_err(|error| translate(Operation::Put, key, error))
 }
 
 /// Reads a whole object, verifies it against its digest, and stores new checksums. `cause` says why it has no usable ones:
-/// an earlier release stored it, a secret key was replaced, or they were changed.
+/// a secret key was replaced, or they were changed or deleted.
 pub(super) async fn recreate(
     inner: &Arc<Inner>,
     key: &ObjectKey,

@@ -19,7 +19,7 @@ use super::inner::{BackendError, Inner, MARKER_TEXT, Options};
 use super::local::LocalDirectory;
 use super::{list, read, upload, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
-use crate::checksum_keys::ChecksumKeys;
+use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError, TaskAborted};
 use crate::floor::FreeSpaceFloor;
 use crate::key;

@@ -1,7 +1,7 @@
 //! The implementation of `put`: splits the body into parts and commits it atomically.
 //!
 //! ```text
-//! body ─► CRC per block ─► part ─► part written (few at a time) ─┐
+//! body ─► MAC per block ─► part ─► part written (few at a time) ─┐
 //!           └► checksums, written first ──────────────► commit ◄─┘
 //! ```
 //!

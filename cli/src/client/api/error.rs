@@ -13,6 +13,8 @@ use crate::written::shown;
 pub(crate) enum ApiError {
     #[error("cannot set up the HTTP client")]
     Client(#[source] reqwest::Error),
+    #[error(transparent)]
+    Proxy(#[from] roadstead_https::ProxyError),
     #[error("cannot {action}: {url} is unreachable: {reason}; {advice}")]
     Unreachable { action: String, url: String, reason: String, advice: String },
     /// The server may have executed the request.

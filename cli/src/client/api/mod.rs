@@ -14,7 +14,7 @@ use std::time::Duration;
 use reqwest::tls::TlsInfo;
 use reqwest::{Client, Method, Response, StatusCode, redirect};
 use roadstead_gateway::secret_parts::has_secret;
-use roadstead_https::{HttpVersion, client_builder};
+use roadstead_https::{HttpVersion, Proxies, client_builder};
 use roadstead_proto::domain::image_reference::without_command;
 use roadstead_proto::domain::secret::Secret;
 use roadstead_proto::domain::time::Timestamp;
@@ -72,6 +72,8 @@ impl Api {
         if is_loopback(&connection.url) {
             // A proxy would look for a loopback address on its own machine.
             builder = builder.no_proxy();
+        } else {
+            Proxies::from_environment(|name| std::env::var_os(name))?;
         }
         let has_private_authority = connection.authorities.is_some();
         let client = builder.build().map_err(ApiError::Client)?;
