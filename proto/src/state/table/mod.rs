@@ -62,112 +62,81 @@ mod traffic_keys;
 pub use keys::*;
 pub use traffic_keys::*;
 
-/// A table. Its number is stored on disk: never reuse one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u16)]
-#[allow(missing_docs, reason = "the table above documents each")]
-pub enum Table {
-    Counters = 1,
-    Groups = 2,
-    Registries = 3,
-    Upstreams = 4,
-    Links = 5,
-    Tokens = 6,
-    SigningKeys = 7,
-    TokenUses = 8,
-    CleanupPolicies = 9,
-    Locations = 10,
-    ContentAccess = 11,
-    Tags = 12,
-    Routes = 13,
-    Descriptors = 14,
-    Usage = 15,
-    Purges = 16,
-    Deliveries = 17,
-    Indexed = 18,
-    EntryCounts = 19,
-    Sessions = 20,
-    Leases = 21,
-    IdentityProviders = 22,
-    ClaimRules = 23,
-    GitLab = 24,
-    Indexing = 25,
-    DailyUses = 26,
-    DayRows = 27,
-    Children = 28,
-    Needs = 29,
-    Cleanups = 30,
-    References = 31,
-    Objects = 32,
-    EvictionOrder = 33,
-    RetiredObjects = 34,
-    StoreUsage = 35,
-    ObjectIndexing = 36,
-    GroupEvictionOrder = 55,
-    GroupUsage = 56,
-    AdminTokens = 57,
-    Sweep = 58,
-    SignOuts = 59,
-    TimeRepair = 67,
-    Stories = 70,
-    StorySpace = 71,
-    DailyTraffic = 72,
-    RecentTraffic = 73,
-    MissingSignatures = 80,
+/// Defines [`Table`]. A row is `variant = id "name",`.
+macro_rules! tables {
+    ($($table:ident = $id:literal $name:literal,)*) => {
+        /// A table. Its number is stored on disk: never reuse one.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[repr(u16)]
+        pub enum Table {
+            $($table = $id,)*
+        }
+
+        impl Table {
+            /// Every table, ordered by id.
+            pub const ALL: [Self; [$($id),*].len()] = [$(Self::$table),*];
+
+            /// The name, for tools and logs.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$table => $name,)*
+                }
+            }
+        }
+    };
+}
+
+tables! {
+    Counters = 1 "counters",
+    Groups = 2 "groups",
+    Registries = 3 "registries",
+    Upstreams = 4 "upstreams",
+    Links = 5 "links",
+    Tokens = 6 "tokens",
+    SigningKeys = 7 "signing keys",
+    TokenUses = 8 "token uses",
+    CleanupPolicies = 9 "cleanup policies",
+    Locations = 10 "locations",
+    ContentAccess = 11 "content access",
+    Tags = 12 "tags",
+    Routes = 13 "routes",
+    Descriptors = 14 "descriptors",
+    Usage = 15 "usage",
+    Purges = 16 "purges",
+    Deliveries = 17 "deliveries",
+    Indexed = 18 "indexed",
+    EntryCounts = 19 "entry counts",
+    Sessions = 20 "sessions",
+    Leases = 21 "leases",
+    IdentityProviders = 22 "identity providers",
+    ClaimRules = 23 "claim rules",
+    GitLab = 24 "gitlab",
+    Indexing = 25 "indexing",
+    DailyUses = 26 "daily uses",
+    DayRows = 27 "day rows",
+    Children = 28 "children",
+    Needs = 29 "needs",
+    Cleanups = 30 "cleanups",
+    References = 31 "references",
+    Objects = 32 "objects",
+    EvictionOrder = 33 "eviction order",
+    RetiredObjects = 34 "retired objects",
+    StoreUsage = 35 "store usage",
+    ObjectIndexing = 36 "object indexing",
+    GroupEvictionOrder = 55 "group eviction order",
+    GroupUsage = 56 "group usage",
+    AdminTokens = 57 "admin tokens",
+    Sweep = 58 "sweep",
+    SignOuts = 59 "sign-outs",
+    TimeRepair = 67 "time repair",
+    Stories = 70 "stories",
+    StorySpace = 71 "story space",
+    DailyTraffic = 72 "daily traffic",
+    RecentTraffic = 73 "recent traffic",
+    MissingSignatures = 80 "missing signatures",
 }
 
 impl Table {
-    /// Every table, ordered by id.
-    pub const ALL: [Self; 47] = [
-        Self::Counters,
-        Self::Groups,
-        Self::Registries,
-        Self::Upstreams,
-        Self::Links,
-        Self::Tokens,
-        Self::SigningKeys,
-        Self::TokenUses,
-        Self::CleanupPolicies,
-        Self::Locations,
-        Self::ContentAccess,
-        Self::Tags,
-        Self::Routes,
-        Self::Descriptors,
-        Self::Usage,
-        Self::Purges,
-        Self::Deliveries,
-        Self::Indexed,
-        Self::EntryCounts,
-        Self::Sessions,
-        Self::Leases,
-        Self::IdentityProviders,
-        Self::ClaimRules,
-        Self::GitLab,
-        Self::Indexing,
-        Self::DailyUses,
-        Self::DayRows,
-        Self::Children,
-        Self::Needs,
-        Self::Cleanups,
-        Self::References,
-        Self::Objects,
-        Self::EvictionOrder,
-        Self::RetiredObjects,
-        Self::StoreUsage,
-        Self::ObjectIndexing,
-        Self::GroupEvictionOrder,
-        Self::GroupUsage,
-        Self::AdminTokens,
-        Self::Sweep,
-        Self::SignOuts,
-        Self::TimeRepair,
-        Self::Stories,
-        Self::StorySpace,
-        Self::DailyTraffic,
-        Self::RecentTraffic,
-        Self::MissingSignatures,
-    ];
-
     /// The number that is stored on disk.
     pub fn id(self) -> u16 {
         self as u16
@@ -176,58 +145,5 @@ impl Table {
     /// The table with this number, if this version knows it.
     pub fn from_id(id: u16) -> Option<Self> {
         Self::ALL.into_iter().find(|table| table.id() == id)
-    }
-
-    /// The name, for tools and logs.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Counters => "counters",
-            Self::Groups => "groups",
-            Self::Registries => "registries",
-            Self::Upstreams => "upstreams",
-            Self::Links => "links",
-            Self::Tokens => "tokens",
-            Self::SigningKeys => "signing keys",
-            Self::TokenUses => "token uses",
-            Self::CleanupPolicies => "cleanup policies",
-            Self::Locations => "locations",
-            Self::ContentAccess => "content access",
-            Self::Tags => "tags",
-            Self::Routes => "routes",
-            Self::Descriptors => "descriptors",
-            Self::Usage => "usage",
-            Self::Purges => "purges",
-            Self::Deliveries => "deliveries",
-            Self::Indexed => "indexed",
-            Self::EntryCounts => "entry counts",
-            Self::Sessions => "sessions",
-            Self::Leases => "leases",
-            Self::IdentityProviders => "identity providers",
-            Self::ClaimRules => "claim rules",
-            Self::GitLab => "gitlab",
-            Self::Indexing => "indexing",
-            Self::DailyUses => "daily uses",
-            Self::DayRows => "day rows",
-            Self::Children => "children",
-            Self::Needs => "needs",
-            Self::Cleanups => "cleanups",
-            Self::References => "references",
-            Self::Objects => "objects",
-            Self::EvictionOrder => "eviction order",
-            Self::RetiredObjects => "retired objects",
-            Self::StoreUsage => "store usage",
-            Self::ObjectIndexing => "object indexing",
-            Self::GroupEvictionOrder => "group eviction order",
-            Self::GroupUsage => "group usage",
-            Self::AdminTokens => "admin tokens",
-            Self::Sweep => "sweep",
-            Self::SignOuts => "sign-outs",
-            Self::TimeRepair => "time repair",
-            Self::Stories => "stories",
-            Self::StorySpace => "story space",
-            Self::DailyTraffic => "daily traffic",
-            Self::RecentTraffic => "recent traffic",
-            Self::MissingSignatures => "missing signatures",
-        }
     }
 }
