@@ -44,9 +44,8 @@ use crate::space::Scrubber;
 use crate::stored_objects::StoredObjects;
 use crate::story::StoryLog;
 use crate::upstream::credential_guard::RefusedCredentials;
-use crate::upstream::dated_exchange::DatedExchange;
 use crate::upstream::named_exchange::NamedExchange;
-use crate::upstream::traced_exchange::TracedExchange;
+use crate::upstream::observed_exchange::ObservedExchange;
 use crate::upstream::{HttpExchange, UpstreamClient};
 use crate::usage::UsageLog;
 use crate::warm_up::WarmUp;
@@ -206,10 +205,8 @@ async fn fetch_context(
         metrics.clone(),
         tasks.clone(),
     );
-    let exchange =
-        Arc::new(DatedExchange { inner: Arc::clone(&components.exchange), clock: Arc::clone(gateway_clock) });
-    let exchange = Arc::new(NamedExchange::new(exchange, components.keyring.cluster_names()));
-    let exchange = Arc::new(TracedExchange(exchange));
+    let inner = Arc::new(NamedExchange::new(Arc::clone(&components.exchange), components.keyring.cluster_names()));
+    let exchange = Arc::new(ObservedExchange { inner, clock: Arc::clone(gateway_clock) });
     let (client, refusals) =
         UpstreamClient::new(exchange, Arc::clone(&clock), metrics.clone(), config.timeouts, stagger(&config.gateway));
     let context = FetchContext {

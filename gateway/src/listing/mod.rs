@@ -4,14 +4,12 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | `mod.rs` | how many lists of referrers are merged at once; what a purge drops |
-//! | `list_cache` | how long lists of tags are cached, and served stale; the time limit for fetching one |
-//! | `tags` | which upstream's tags are listed: the first that has the repository, never a mixture |
+//! | `tags` | which upstream's tags are listed: the first that has the repository, never a mixture; how long a list is cached, and served stale |
 //! | `referrers` | signatures and attestations from all upstreams: what if one fails |
 //!
 //! How many tags and pages an upstream may return is limited in [`crate::upstream::listing`]. `crate::pull::tags` divides the
 //! list into pages for clients.
 
-mod list_cache;
 mod referrers;
 mod tags;
 
@@ -25,7 +23,7 @@ use crate::concurrency::{ConcurrencyLimits, Requester};
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::Resolver;
 use crate::upstream::UpstreamClient;
-use list_cache::ListCache;
+use tags::ListCache;
 
 /// Lists tags and referrers.
 pub struct Lister {

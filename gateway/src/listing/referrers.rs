@@ -11,7 +11,7 @@ use roadstead_proto::offload::offload;
 use tracing::warn;
 
 use super::Lister;
-use super::list_cache::LISTING_TIMEOUT;
+use super::tags::LISTING_TIMEOUT;
 use crate::cache_status::CacheStatus;
 use crate::concurrency::Requesters;
 use crate::fetch::error::{FetchError, upstream_fault};

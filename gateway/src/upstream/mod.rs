@@ -3,9 +3,8 @@
 //! | file | what it decides or holds |
 //! |---|---|
 //! | [`http_exchange`] | the interface to the HTTP library: one request, one response, transport errors |
-//! | `dated_exchange` | passes the `Date` of each response to the clock of the gateway |
 //! | [`named_exchange`] | names this cluster in every request, so that it recognises loops |
-//! | `traced_exchange` | the span of each request, and which hosts receive the trace context |
+//! | `observed_exchange` | the span of each request, and which hosts receive the trace context; the `Date` of responses for the clock |
 //! | [`transport`] | connection pools, HTTP/2 windows and pings; how long idle connections are kept |
 //! | `transport_error` | the text of a connection error, with advice for TLS errors |
 //! | `replaceable_exchange` | replaces the transport when certificate files change |
@@ -51,7 +50,6 @@ pub mod client;
 pub mod connection;
 pub mod connection_test;
 pub mod credential_guard;
-pub(crate) mod dated_exchange;
 pub mod deadline;
 pub mod error;
 pub mod forbidden_address;
@@ -64,6 +62,7 @@ pub mod listing;
 pub mod manifest_requests;
 pub mod named_exchange;
 pub mod network;
+pub(crate) mod observed_exchange;
 pub mod rate_limit;
 mod redirect;
 pub(crate) mod referrers_index;
@@ -71,7 +70,6 @@ mod replaceable_exchange;
 mod request;
 mod sign_in;
 pub mod token;
-pub mod traced_exchange;
 mod traffic;
 pub mod transport;
 mod transport_error;

@@ -1,17 +1,25 @@
-//! Adds a span for each HTTP request to the trace of its pull, up to the headers of the response.
+//! Observes each HTTP request to an upstream: adds its span to the trace of its pull, and passes the `Date` of its response to the
+//! clock of the gateway.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use http::HeaderValue;
+use http::header::DATE;
+use roadstead_proto::domain::registry::GroupId;
 use roadstead_proto::domain::upstream::UpstreamUrl;
 use roadstead_proto::trace::{Span, SpanKind, TRACEPARENT, TraceContext};
 
+use super::classify::date;
 use super::forbidden_address::ForbiddenAddress;
 use super::http_exchange::{ExchangeError, HttpExchange, HttpRequest, HttpResponse};
+use crate::clock::GatewayClock;
 
 /// See the module documentation.
-pub struct TracedExchange(pub Arc<dyn HttpExchange>);
+pub struct ObservedExchange {
+    pub inner: Arc<dyn HttpExchange>,
+    pub clock: Arc<GatewayClock>,
+}
 
 fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
     let url = &request.url;
@@ -28,15 +36,21 @@ fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
 }
 
 #[async_trait]
-impl HttpExchange for TracedExchange {
+impl HttpExchange for ObservedExchange {
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let mut span = Span::begin(SpanKind::Client, || request.method.to_string());
         if let Some(context) = span.context() {
             describe(&mut span, &mut request, context);
         }
-        let response = self.0.send(request).await;
+        // Redirects lead to caches, which may repeat an old date.
+        let server = request.referred_by.is_none().then(|| request.url.authority().to_owned());
+        let is_trusted = request.group == Some(GroupId(1));
+        let response = self.inner.send(request).await;
         if let Ok(response) = &response {
             span.number("http.response.status_code", response.status.as_u16());
+            if let Some((server, time)) = server.zip(date(&response.headers, &DATE)) {
+                self.clock.record(&server, time, is_trusted);
+            }
         }
         span.end(match &response {
             // A challenge and "not here" are parts of pulls that succeed.
@@ -49,10 +63,10 @@ impl HttpExchange for TracedExchange {
     }
 
     async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
-        self.0.check_address(url).await
+        self.inner.check_address(url).await
     }
 
     async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
-        self.0.reveals_network(url).await
+        self.inner.reveals_network(url).await
     }
 }
