@@ -111,7 +111,7 @@ impl FetchError {
     }
 
     /// Whether an upstream failed to answer. Not if this gateway is the cause: the upstream may have the content.
-    pub(super) fn is_fault(&self) -> bool {
+    pub(crate) fn is_fault(&self) -> bool {
         match self {
             Self::NotFound | Self::Withdrawn { .. } | Self::Unconfirmed { .. } => false,
             Self::Upstream { fault, .. } => !fault.is_own() && self.denial().is_none(),

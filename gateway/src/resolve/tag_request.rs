@@ -121,9 +121,14 @@ impl TagRequest<'_> {
 
     async fn head_or_get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
         let (view, cached) = &self.state.upstreams[self.position];
-        let head = match request.head().await? {
-            UpstreamAnswer::Here(head) => head,
-            UpstreamAnswer::NotHere(miss) => return Ok(UpstreamAnswer::NotHere(miss)),
+        let head = match request.head().await {
+            Ok(UpstreamAnswer::Here(head)) => head,
+            Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
+            // Without a copy, the HEAD was only to save the GET.
+            Err(error) if self.state.copy.is_none() && error.is_fault() && !error.is_temporary() => {
+                return self.get(request).await;
+            }
+            Err(error) => return Err(error),
         };
         if let Some(digest) = head.digest
             && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await

@@ -133,8 +133,9 @@ pub async fn probe(
         _ => header(&response.headers, &CONTENT_RANGE).and_then(whole_size),
     };
     match first_byte.send(client, view).await {
-        Ok(answer) => answer.map(|response| size(response).filter(is_expected)),
-        Err(_) => UpstreamAnswer::Here(None),
+        Ok(UpstreamAnswer::Here(response)) => UpstreamAnswer::Here(size(response).filter(is_expected)),
+        Ok(UpstreamAnswer::NotHere(miss @ UpstreamMiss::NotFound)) => UpstreamAnswer::NotHere(miss),
+        Ok(UpstreamAnswer::NotHere(_)) | Err(_) => UpstreamAnswer::Here(None),
     }
 }
 

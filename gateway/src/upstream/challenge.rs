@@ -1,6 +1,6 @@
 //! Parses `WWW-Authenticate` (RFC 9110 §11.6.1): several challenges in one header, quoted commas, any case.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
@@ -34,35 +34,26 @@ impl Challenge {
         matches!(self, Self::Bearer { error: Some(error), .. } if error == "invalid_token")
     }
 
-    pub(super) fn scope(&self) -> &str {
-        if let Self::Bearer { scope: Some(scope), .. } = self { scope } else { "" }
-    }
-
-    /// The scopes of a token for the request of `path`, which is in `repository` unless it was redirected.
+    /// The scopes of a token for `repository`: `pull`, and what else the registry asks for, except for actions that write. ACR asks
+    /// for `metadata_read`, and ECR Public for `aws`.
     ///
-    /// The registry's own scopes count: ACR asks for `metadata_read`, ECR Public for `aws`, and a registry behind a proxy or a
-    /// redirect knows the repository by another name. Actions that write are left out, and so are other repositories: GHCR names a
-    /// placeholder, and a token is sent to the repository whose response has asked for it.
-    pub(super) fn scope_for(&self, repository: &str, path: &str) -> String {
-        let mut name = repository;
-        let mut actions = BTreeSet::from(["pull"]);
-        let mut scopes = Vec::new();
-        for scope in self.scope().split_whitespace() {
-            match scope.strip_prefix("repository:").and_then(|rest| rest.rsplit_once(':')) {
-                Some((other, more)) => {
-                    let is_requested = |kind| path.contains(&format!("/v2/{other}/{kind}/"));
-                    if format!("/{other}").ends_with(&format!("/{repository}"))
-                        || ["manifests", "blobs", "tags", "referrers"].into_iter().any(is_requested)
-                    {
-                        name = other;
-                        actions.extend(more.split(',').filter(|action| action.ends_with("read")));
-                    }
-                }
-                None => scopes.extend((!scope.contains(':')).then(|| scope.to_owned())),
+    /// A registry behind a proxy or a redirect knows the repository by another name, but GHCR also names a placeholder. So other
+    /// repositories count only `with_others`.
+    pub(super) fn scope_for(&self, repository: &str, with_others: bool) -> String {
+        let asked = if let Self::Bearer { scope: Some(scope), .. } = self { scope.as_str() } else { "" };
+        let mut repositories = BTreeMap::from([(repository, BTreeSet::from(["pull"]))]);
+        for scope in asked.split_whitespace().filter_map(|scope| scope.strip_prefix("repository:")) {
+            if let Some((name, actions)) = scope.rsplit_once(':').filter(|(name, _)| with_others || *name == repository)
+            {
+                let reading = actions.split(',').filter(|action| action.ends_with("read"));
+                repositories.entry(name).or_default().extend(reading.chain(["pull"]));
             }
         }
-        scopes.push(format!("repository:{name}:{}", Vec::from_iter(actions).join(",")));
-        scopes.join(" ")
+        let written = repositories
+            .into_iter()
+            .map(|(name, actions)| format!("repository:{name}:{}", Vec::from_iter(actions).join(",")));
+        let words = asked.split_whitespace().filter(|scope| !scope.contains(':')).map(str::to_owned);
+        Vec::from_iter(words.chain(written)).join(" ")
     }
 }
 
@@ -75,6 +66,8 @@ pub(super) struct SentChallenge {
     pub(super) is_own: bool,
     /// Whether only `/v2/` sent it. Such a registry answers an invalid sign-in as if the repository did not exist.
     pub(super) is_hidden: bool,
+    /// The scopes that answer it, separated by spaces.
+    pub(super) scope: String,
 }
 
 /// One scheme with its parameters, names in lower case.
@@ -205,8 +198,13 @@ mod tests {
     #[test]
     fn challenges_of_real_registries_are_parsed() {
         let hub = r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="repository:library/alpine:pull""#;
-        assert_eq!(chosen(&[hub]), bearer("https://auth.docker.io/token", "registry.docker.io"));
-        let commas = r#"bearer Realm = "https://q/a,b" , SERVICE="x",scope="repository:a:pull,push""#;
+        let scope = Some("repository:library/alpine:pull".into());
+        let service = Some("registry.docker.io".into());
+        assert_eq!(
+            chosen(&[hub]),
+            Some(Challenge::Bearer { realm: "https://auth.docker.io/token".into(), service, scope, error: None })
+        );
+        let commas = r#"bearer Realm = "https://q/a,b" , SERVICE="x",other="a,b""#;
         assert_eq!(chosen(&[commas]), bearer("https://q/a,b", "x"));
         assert_eq!(chosen(&[r#"Basic realm="ECR""#]), Some(Challenge::Basic));
         let both = r#"Basic realm="a, b", Bearer realm="https://t",service="s""#;

@@ -35,8 +35,8 @@ pub(super) enum Purpose {
     Pull,
     /// Lists and signatures. Registries that serve images well answer these in odd ways, so only their own 429 counts.
     Optional,
-    /// A request that docker and containerd do not send, and that only saves work. Nothing counts, and a refusal of a HEAD is not
-    /// checked: the caller continues with a request that they do send.
+    /// A request that docker and containerd do not send, and that only saves work. Nothing counts: the
+    /// caller continues with a request that they do send.
     Probe,
 }
 
@@ -146,7 +146,7 @@ impl<'a> UpstreamRequest<'a> {
         let sign_in = SignIn { client, view, repository, deadline: self.deadline };
         let mut next = NextRequest {
             original: self,
-            authorization: sign_in.by_last_challenge(&url).await?,
+            authorization: sign_in.by_last_challenge().await?,
             sign_in,
             account: UpstreamAccount::of(view),
             method: self.method.clone(),
@@ -254,8 +254,10 @@ impl NextRequest<'_> {
         let header = sent.map(|sent| &sent.header);
         let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
 
-        // ECR Public answers each HEAD of a blob with 401, and Harbor with 404. That is no reason to doubt the sign-in.
-        if self.original.is_head_probe() && (sent.is_some() || response.challenge.is_none()) {
+        // ECR Public answers each HEAD of a blob with 401, and Harbor with 404. Only a refused password is checked, so that
+        // probes do not lock the account.
+        let may_be_password = self.sends_password() && response.may_refuse_password();
+        if self.original.is_head_probe() && !may_be_password && (sent.is_some() || response.challenge.is_none()) {
             return Ok(Some(UpstreamMiss::NotFound));
         }
 
@@ -265,7 +267,7 @@ impl NextRequest<'_> {
         {
             // Signing in takes time and a slot of its own.
             drop(password_slot);
-            return match self.sign_in.by_challenge(&challenge, &self.chain.url, sent).await? {
+            return match self.sign_in.by_challenge(&challenge, sent).await? {
                 UpstreamAnswer::Here(authorization) => {
                     self.authorization = Some(authorization);
                     self.sign_ins += 1;

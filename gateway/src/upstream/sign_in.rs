@@ -5,7 +5,6 @@ use std::time::Duration;
 use http::{HeaderMap, Method, StatusCode};
 use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::limits;
-use url::Url;
 
 use super::challenge::{Challenge, SentChallenge};
 use super::classify::{StatusResponse, is_refusal};
@@ -39,9 +38,9 @@ impl SignIn<'_> {
     }
 
     /// Answers the last challenge of the repository, so that the request needs no 401 first.
-    pub(super) async fn by_last_challenge(&self, url: &Url) -> Result<Option<Authorization>, UpstreamFault> {
+    pub(super) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
         let Some(challenge) = self.client.challenges.get(&self.key()) else { return Ok(None) };
-        match self.by_challenge(&challenge, url, None).await {
+        match self.by_challenge(&challenge, None).await {
             Ok(UpstreamAnswer::Here(authorization)) => Ok(Some(authorization)),
             // The token endpoint may have moved, or the whole registry is blocked. Its own response shows which.
             Ok(UpstreamAnswer::NotHere(_))
@@ -52,17 +51,15 @@ impl SignIn<'_> {
         }
     }
 
-    /// Answers a challenge for the request of `url`, and remembers it as long as that works.
+    /// Answers a challenge, and remembers it as long as that works.
     pub(super) async fn by_challenge(
         &self,
         challenge: &SentChallenge,
-        url: &Url,
         refused: Option<&Authorization>,
     ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
         let challenges = &self.client.challenges;
         let key = self.key();
-        let scope = challenge.challenge.scope_for(self.repository.as_str(), url.path());
-        let answer = self.client.tokens.answer(self.view, challenge, &scope, refused, self.deadline).await;
+        let answer = self.client.tokens.answer(self.view, challenge, &challenge.scope, refused, self.deadline).await;
         match &answer {
             _ if !challenge.is_own => {}
             Ok(UpstreamAnswer::Here(_)) if challenges.get(&key).as_ref() == Some(challenge) => {}
@@ -83,8 +80,10 @@ impl SignIn<'_> {
         sign_ins: usize,
     ) -> Result<Option<SentChallenge>, UpstreamFault> {
         let is_outdated = sent.is_some_and(|token| self.is_outdated(token, response.status));
-        // The token may be for another kind of request, or for the repository before a redirect.
-        let asks_for_more = |new: &Challenge| sent.is_some_and(|sent| sent.answers.challenge.scope() != new.scope());
+        // Other repositories count once a new token for this one was refused, and at the target of a redirect.
+        let with_others = !is_own || sent.is_some_and(|sent| sent.cached_at.is_none());
+        let scope = |challenge: &Challenge| challenge.scope_for(self.repository.as_str(), with_others);
+        let asks_for_more = |new: &Challenge| sent.is_some_and(|sent| sent.answers.scope != scope(new));
         Ok(match response.challenge.clone().filter(|_| response.status == StatusCode::UNAUTHORIZED) {
             _ if sign_ins > 1 => None,
             Some(Challenge::Basic) if sent.is_some_and(Authorization::is_password) => None,
@@ -92,11 +91,12 @@ impl SignIn<'_> {
             Some(challenge)
                 if sign_ins == 0 || is_outdated || challenge.is_invalid_token() || asks_for_more(&challenge) =>
             {
-                Some(SentChallenge { challenge, server, is_own, is_hidden: false })
+                Some(SentChallenge { scope: scope(&challenge), challenge, server, is_own, is_hidden: false })
             }
             // Registries that hide private repositories from anonymous clients send a challenge only at `/v2/`.
             None if sent.is_none() && is_own && self.has_credentials() && is_refusal(response.status) => {
-                ping(self.client, self.view, None, self.deadline).await?.filter(|challenge| challenge.is_own)
+                let hidden = ping(self.client, self.view, None, self.deadline).await?.filter(|hidden| hidden.is_own);
+                hidden.map(|hidden| SentChallenge { scope: scope(&hidden.challenge), ..hidden })
             }
             _ => sent.filter(|_| is_outdated).map(|token| token.answers.clone()),
         })
@@ -183,7 +183,13 @@ pub(super) async fn ping(
             let response =
                 StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
             let challenge = response.of_root(sent.is_some_and(Authorization::is_password))?;
-            return Ok(challenge.map(|challenge| SentChallenge { challenge, server, is_own, is_hidden: true }));
+            return Ok(challenge.map(|challenge| SentChallenge {
+                challenge,
+                server,
+                is_own,
+                is_hidden: true,
+                scope: String::new(),
+            }));
         }
         chain.advance_at(view, &response)?;
     }

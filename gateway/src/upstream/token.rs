@@ -246,8 +246,13 @@ impl TokenFetch {
                 if signed_in && response.may_refuse_password() {
                     match guard.check_password(&self.account, async { self.without_repository().await.map(drop) }).await
                     {
+                        // The endpoint requires a scope, and tells a wrong password from missing access by 401 and 403.
+                        Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. })
+                            if response.status == StatusCode::FORBIDDEN => {}
                         // The check has failed for a reason of its own, which is no outage.
-                        Err(UpstreamFault::Status { .. }) => return Err(response.fault()),
+                        Err(UpstreamFault::Status { .. } | UpstreamFault::RateLimited { .. }) => {
+                            return Err(response.fault());
+                        }
                         checked => checked?,
                     }
                 }
@@ -267,11 +272,11 @@ impl TokenFetch {
         let known = self.tokens.guard.known_repositories(&self.account).map(|known| format!("repository:{known}:pull"));
         let mut scopes = known.chain(is_test.then(|| TEST_SCOPE.to_owned()));
         let second = match scopes.find(|scope| *scope != self.key.scope) {
-            Some(scope) if first.status != StatusCode::TOO_MANY_REQUESTS => match self.request(&scope).await? {
+            Some(scope) => match self.request(&scope).await? {
                 Ok((header, _)) => return Ok(UpstreamAnswer::Here(header)),
                 Err(response) => Some(response),
             },
-            _ => None,
+            None => None,
         };
         let last = second.as_ref().unwrap_or(&first);
         let signed_in = self.credentials.is_some();

@@ -2,7 +2,7 @@
 
 use reqwest::StatusCode;
 use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Effect, Fault, Kind, Profile, TokenAuth};
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Profile, TokenAuth};
 use serde_json::json;
 
 use crate::front::Reply::{AskForPassword, AskForToken, Code, Issue, Pass};
@@ -66,7 +66,7 @@ async fn a_failed_head_of_a_layer_decides_nothing() {
 
 #[tokio::test]
 async fn a_refused_head_of_a_manifest_is_repeated_as_get() {
-    for status in [400, 401, 404] {
+    for status in [400, 401, 404, 500] {
         let world = World::start().await;
         world.upstream().set_faults([Fault::status(status, "MANIFEST_UNKNOWN").on(Kind::ManifestHead)]);
         for (seed, tag) in [(20, "x"), (21, "y")] {
@@ -78,13 +78,13 @@ async fn a_refused_head_of_a_manifest_is_repeated_as_get() {
 
 #[tokio::test]
 async fn a_layer_is_downloaded_again_if_no_probe_confirms_it() {
-    for is_stored in [true, false] {
+    for (is_stored, status) in [(true, 400), (true, 403), (false, 400)] {
         let world = World::start().await;
         let image = image(3);
         let layer = image.layers()[0].digest();
         world.upstream().push("one", "x", &image);
         world.upstream().push("two", "x", &image);
-        let refused = |kind| Fault::status(400, "UNSUPPORTED").on(kind).in_repository("two").times(1);
+        let refused = |kind| Fault::status(status, "DENIED").on(kind).in_repository("two").times(1);
         let hangs = Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet).in_repository("one");
         world.upstream().set_faults([refused(Kind::BlobHead), refused(Kind::BlobGet), hangs]);
         let _first = world.begin(&blob("one", layer)).await;
@@ -115,9 +115,8 @@ async fn head_and_get_of_a_deleted_layer_agree_and_are_remembered() {
 async fn a_token_has_the_reading_scopes_of_the_challenge_for_its_repository() {
     for (asked, requested) in [
         ("repository:a/b:metadata_read,push", "repository:a/b:metadata_read,pull"),
-        ("repository:remote/a/b:pull", "repository:remote/a/b:pull"),
         ("aws", "aws repository:a/b:pull"),
-        ("repository:secret/b:pull registry:catalog:*", "repository:a/b:pull"),
+        ("repository:user/image:pull registry:catalog:*", "repository:a/b:pull"),
     ] {
         let auth = Auth::Token(TokenAuth { challenge_scope: Some(asked.into()), ..TokenAuth::default() });
         let world = World::with(vec![Config { auth, ..Config::default() }], |_| {}).await;
@@ -156,6 +155,32 @@ async fn an_endpoint_that_gives_no_token_without_a_scope_pauses_nothing() {
             assert_eq!(world.get_url(&gateway.url(&manifest(name, "x"))).await.status.as_u16(), status, "{name}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_closed_repository_is_not_there_although_no_other_is_known_and_the_endpoint_requires_a_scope() {
+    let world = signed_in(Config::default()).await;
+    let script: Script = |to, _| match to {
+        To::Login => Code(400, "UNSUPPORTED"),
+        To::Token => Code(403, "DENIED"),
+        _ => AskForToken,
+    };
+    let (_front, gateway) = Front::start(&world, script).await;
+    assert_eq!(world.get_url(&gateway.url(&manifest("a", "x"))).await.status, StatusCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn probes_do_not_repeat_a_password_that_was_changed() {
+    let basic = |password| Auth::Basic(Credentials::new("user", password));
+    let world = signed_in(Config { auth: basic("secret"), ..Config::default() }).await;
+    world.upstream().push("a", "x", &image(22));
+    world.get(&manifest("a", "x")).await;
+    world.upstream().set_auth(basic("changed"));
+    world.upstream().reset_counters();
+    let paths: Vec<_> = (30..50).map(|seed| blob("a", image(seed).layers()[0].digest())).collect();
+    futures::future::join_all(paths.iter().map(|path| world.head(path))).await;
+    let refused = world.upstream().counters().of(Kind::BlobHead);
+    assert!(refused <= 6, "{refused} probes had the old password");
 }
 
 #[tokio::test]

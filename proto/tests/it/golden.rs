@@ -114,6 +114,7 @@ fn table_numbers() {
             (71, "story space"),
             (72, "daily traffic"),
             (73, "recent traffic"),
+            (80, "missing signatures"),
         ]
     );
     for table in Table::ALL {

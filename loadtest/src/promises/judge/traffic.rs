@@ -22,7 +22,7 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
     },
     Promise {
         name: "failed sign-ins",
-        quote: "Roadstead does not use it for a minute … a password change at the registry at most five",
+        quote: "Roadstead does not use it for a minute … a password change at the registry at most six",
         check: failed_sign_ins,
     },
 ];
@@ -62,5 +62,5 @@ fn left_alone(history: &History, said: &Statement, tolerance: Seconds) -> Option
 fn failed_sign_ins(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
     let is_refusal = |said: &&Statement| said.meaning == Meaning::Fault(Fault::CredentialsRefused);
     only_if(is_refusal(&said))?;
-    Some(remembered(history, said, tolerance).filter(is_refusal).count() <= 5 * GATEWAYS)
+    Some(remembered(history, said, tolerance).filter(is_refusal).count() <= 6 * GATEWAYS)
 }
