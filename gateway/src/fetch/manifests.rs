@@ -311,18 +311,19 @@ impl ManifestRequest<'_> {
 
     pub(crate) async fn head(&self) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
         let Self { manifests, view, entry, deadline, .. } = self;
+        // A list has no HEAD. Its digest shows whether the stored copy is still right.
         if entry.reference.tag().is_some_and(Tag::is_referrers) {
-            return Ok(self.fetch().await?.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
+            return Ok(self.fetch(true).await?.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
         }
         let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);
         answer.await.map_err(|fault| upstream_fault(view, fault))
     }
 
-    async fn fetch(&self) -> Result<UpstreamAnswer<FetchedManifest>, FetchError> {
+    async fn fetch(&self, has_copy: bool) -> Result<UpstreamAnswer<FetchedManifest>, FetchError> {
         let Self { manifests, view, entry: EntryRef { repository, reference, .. }, deadline, .. } = self;
         let answer = match reference.tag().filter(|tag| tag.is_referrers()).and_then(Tag::subject) {
             Some(subject) => {
-                Box::pin(listing::referrers(&manifests.client, view, repository, &subject, deadline)).await
+                Box::pin(listing::referrers(&manifests.client, view, repository, &subject, has_copy, deadline)).await
             }
             None => manifest_requests::get(&manifests.client, view, repository, reference, deadline).await,
         };
@@ -356,7 +357,7 @@ impl ManifestRequest<'_> {
         let Self { manifests, group, view, ref entry, .. } = *self;
         let Manifests { metadata, recorder, clock, random, .. } = manifests;
         let generation = metadata.generation();
-        let fetched = match self.fetch().await? {
+        let fetched = match self.fetch(false).await? {
             UpstreamAnswer::Here(fetched) => fetched,
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };

@@ -44,6 +44,7 @@ impl Lister {
         subject: &Digest,
         artifact_type: Option<&str>,
     ) -> Result<ReferrersList, FetchError> {
+        self.resolver.cache_subject(permit, subject).await;
         let (views, is_source_known) = self.subject_first(permit, subject).await;
         let requests = views.iter().map(|view| self.of_upstream(permit, view, subject));
         let answers = futures::future::join_all(requests).await;
@@ -111,7 +112,7 @@ impl Lister {
         let Some(tag) = Tag::referrers(subject).map(Reference::Tag) else {
             // No tag has room for this digest, so its list is not cached.
             let deadline = Deadline::of(&Requesters::new(permit.requester()), LISTING_TIMEOUT);
-            let answer = listing::referrers(&self.client, view, permit.repository(), subject, &deadline).await;
+            let answer = listing::referrers(&self.client, view, permit.repository(), subject, false, &deadline).await;
             return match answer.map_err(|fault| upstream_fault(view, fault))? {
                 UpstreamAnswer::Here(list) => Ok((Some(list.bytes), CacheStatus::Miss)),
                 UpstreamAnswer::NotHere(_) => Ok((None, CacheStatus::Miss)),

@@ -110,9 +110,20 @@ impl Resolver {
     /// Resolves a reference, with requests to the upstreams if necessary.
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
         match reference {
-            Reference::Tag(tag) => self.tags.resolve(permit, tag).await,
+            Reference::Tag(tag) => {
+                if let Some(subject) = tag.subject().filter(|_| !tag.is_referrers()) {
+                    self.cache_subject(permit, &subject).await;
+                }
+                self.tags.resolve(permit, tag).await
+            }
             Reference::Digest(digest) => self.digests.resolve(permit, digest).await,
         }
+    }
+
+    /// Caches the manifest whose signatures a client asks for, if it exists. An admission check asks before the image is pulled, and
+    /// the answer that there is no signature is stored only with a manifest.
+    pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
+        drop(self.digests.resolve(permit, subject).await);
     }
 
     /// What the policy decides on before a resolved manifest is served.

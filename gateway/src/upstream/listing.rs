@@ -147,19 +147,28 @@ pub async fn tags(
 }
 
 /// The referrers of a manifest as one image index: by the referrers API, else by the fallback tag. "Not here" if there are none.
+///
+/// A firewall's 403 or a web page may stand for a missing API. If the upstream `has_listed` referrers before, it withdraws nothing.
 pub async fn referrers(
     client: &UpstreamClient,
     view: &UpstreamView,
     repository: &RepositoryName,
     subject: &Digest,
+    has_listed: bool,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
-    let mut pages = referrers_by_api(client, view, repository, subject, deadline).await?;
+    let (mut pages, doubt) = match referrers_by_api(client, view, repository, subject, deadline).await {
+        Err(fault @ UpstreamFault::Status { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. }) => {
+            (Vec::new(), Some(fault))
+        }
+        Err(fault) if fault == web_page() => (Vec::new(), Some(fault)),
+        pages => (pages?, None),
+    };
     if pages.is_empty() {
         let tag = Reference::Tag(Tag::referrers_fallback(subject));
         match manifest_requests::get(client, view, repository, &tag, deadline).await? {
             UpstreamAnswer::Here(index) => pages.push(index.bytes),
-            miss @ UpstreamAnswer::NotHere(_) => return Ok(miss),
+            miss @ UpstreamAnswer::NotHere(_) => return doubt.filter(|_| has_listed).map_or(Ok(miss), Err),
         }
     }
     // This may parse megabytes of JSON.
@@ -221,13 +230,13 @@ async fn page(
     Ok(body)
 }
 
-/// Registries without the API answer with a web page, or with any of these statuses.
+/// Registries without the API answer with any of these statuses.
 fn is_unsupported(fault: &UpstreamFault) -> bool {
     match fault {
         UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status) => {
-            matches!(status.as_u16(), 400..=406 | 410 | 501)
+            matches!(status.as_u16(), 400 | 404..=406 | 410 | 501)
         }
-        _ => *fault == web_page(),
+        _ => false,
     }
 }
 

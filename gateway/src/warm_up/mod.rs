@@ -24,12 +24,14 @@ use roadstead_proto::domain::namespace::Namespace;
 use roadstead_proto::domain::object::ReferencedObject;
 use roadstead_proto::domain::registry::{RegistryId, UpstreamId};
 use roadstead_proto::domain::text::shell_word;
+use tracing::warn;
 
 pub use self::platform::Platform;
 use crate::auth::Principal;
 use crate::cache_status::CacheStatus;
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::FetchError;
+use crate::fetch::in_order::may_be_skipped;
 use crate::fetch::manifests::Manifest;
 use crate::manifest;
 use crate::meta::configuration_watch::Snapshots;
@@ -160,7 +162,8 @@ impl WarmUp {
         let repository = permit.repository().clone();
         self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
         // The image must not depend on the cache entries of another upstream.
-        let permit = permit.registry().upstream(upstream).map_or_else(|| permit.clone(), |view| permit.at(view));
+        let whole = permit;
+        let permit = whole.registry().upstream(upstream).map_or_else(|| whole.clone(), |view| whole.at(view));
         let ImageContent { manifests, blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
 
         let bytes = blobs.iter().map(|blob| blob.size).fold(0_u64, u64::saturating_add);
@@ -180,8 +183,17 @@ impl WarmUp {
         if matches!(status, CacheStatus::Stale { .. }) {
             return Err(WarmUpError::Unconfirmed);
         }
-        for subject in &manifests {
-            self.signatures(&permit, subject).await?;
+        for view in &whole.registry().upstreams {
+            let is_source = view.upstream.id == upstream;
+            match self.signatures(&whole.at(view), &manifests).await {
+                Err(error) if is_source => return Err(error),
+                Err(error) => {
+                    warn!(upstream = %view.label, repository = %whole.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
+                }
+                // The name of a private image is not sent to upstreams that its pull does not reach.
+                Ok(()) if is_source && view.upstream.settings.credentials.is_some() && !may_be_skipped(view) => break,
+                Ok(()) => {}
+            }
         }
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
     }
@@ -267,13 +279,16 @@ impl WarmUp {
         Ok(ImageContent { manifests: manifests.into_keys().collect(), ..content })
     }
 
-    /// Fetches what a client asks for to verify a manifest, or the answer that there is none.
-    async fn signatures(&self, permit: &Permit, subject: &Digest) -> Result<(), WarmUpError> {
-        for tag in Tag::signatures(subject) {
+    /// Fetches what a client asks one upstream for to verify these manifests, or the answer that there is none.
+    async fn signatures(&self, permit: &Permit, subjects: &[Digest]) -> Result<(), WarmUpError> {
+        for tag in subjects.iter().flat_map(Tag::signatures) {
             match self.signature(permit, &tag).await {
+                Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
                 Err(WarmUpError::Fetch(error)) if error.is_temporary() => return Err(WarmUpError::Signatures(error)),
-                // A client gets the same answer while the upstream works.
-                Ok(()) | Err(WarmUpError::Fetch(_)) => {}
+                // Some registries always answer like this, also to a client.
+                Err(WarmUpError::Fetch(error)) => {
+                    warn!(repository = %permit.repository(), %tag, error = error.detail(), "a warm-up leaves out signatures that the upstream does not deliver");
+                }
                 Err(error) => return Err(error),
             }
         }

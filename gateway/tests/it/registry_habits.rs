@@ -210,11 +210,18 @@ async fn a_list_that_the_password_does_not_open_pauses_no_sign_in() {
 #[tokio::test]
 async fn failing_lists_and_signatures_pause_no_pulls() {
     let world = World::start().await;
-    let failing = Fault::status(500, "UNKNOWN");
-    world.upstream().set_faults([failing.on(Kind::Tags).on(Kind::Referrers).on_manifests()]);
+    let digest = image(10).digest().to_owned();
+    // An answer would end the series of faults, so the images are cached first.
     for seed in 10..16 {
-        let digest = image(seed).digest().to_owned();
-        let signature = format!("manifests/{}.sig", digest.replace(':', "-"));
+        world.upstream().push(&format!("a{seed}"), "x", &image(10));
+        world.get(&manifest(&format!("a{seed}"), "x")).await;
+    }
+    for seed in 10..16 {
+        let tag = format!("{}.sig", digest.replace(':', "-"));
+        let failing = Fault::status(500, "UNKNOWN");
+        let of_tag = Fault { reference: Some(tag.clone()), ..failing.clone() };
+        world.upstream().set_faults([of_tag, failing.on(Kind::Tags).on(Kind::Referrers)]);
+        let signature = format!("manifests/{tag}");
         for path in ["tags/list".to_owned(), format!("referrers/{digest}"), signature] {
             assert_eq!(world.get(&format!("a{seed}/{path}")).await.status, StatusCode::BAD_GATEWAY);
         }

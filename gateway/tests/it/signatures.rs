@@ -38,7 +38,6 @@ async fn json_of(world: &World, path: &str) -> Option<Value> {
 
 /// Reads all signatures as a verifying client does, and returns their number.
 async fn verify(world: &World, image: &Image) -> usize {
-    json_of(world, &manifest("a", image.digest())).await.unwrap();
     let list = json_of(world, &format!("a/referrers/{}", image.digest())).await.unwrap();
     let mut references = vec![cosign_tag(image)];
     references
@@ -81,6 +80,30 @@ async fn a_warm_up_stores_signatures_and_that_there_are_none() {
     office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["a:signed", "a:unsigned"] })).await;
     restart_in_a_long_outage(&mut office.world).await;
     assert_eq!((verify(&office.world, &signed).await, verify(&office.world, &unsigned).await), (2, 0));
+}
+
+#[tokio::test]
+async fn a_warm_up_stores_signatures_that_another_upstream_has() {
+    let mut office = ManagementWorld::over(World::with(vec![Config::default(); 2], |_| {}).await).await;
+    let image = image(12);
+    office.world.upstreams[0].push("a", "x", &image);
+    push_signed(&office.world, "x", &image, 60);
+    office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["a:x"] })).await;
+    restart_in_a_long_outage(&mut office.world).await;
+    assert_eq!(verify(&office.world, &image).await, 2);
+}
+
+#[tokio::test]
+async fn a_firewall_in_front_of_the_referrers_withdraws_no_signature() {
+    let world = World::start().await;
+    let image = image(13);
+    push_signed(&world, "x", &image, 70);
+    assert_eq!(verify(&world, &image).await, 2);
+    for firewall in [Fault::bare_status(403, "blocked"), Fault::new(Effect::Garbage)] {
+        world.upstream().set_faults([firewall.on(Kind::Referrers)]);
+        world.clock.advance(MINUTE);
+        assert_eq!(verify(&world, &image).await, 2);
+    }
 }
 
 #[tokio::test]
