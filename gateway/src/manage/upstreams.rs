@@ -170,14 +170,34 @@ pub(super) async fn update_upstream(
     call: &Call,
     fields: FullUpstreamFields,
 ) -> Result<(Upstream, Configuration), ApiError> {
-    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let configuration = call.configuration().await?;
+    let upstream = call.upstream(&configuration, call.id())?;
     let url = upstream_settings::url(&fields.common.connection)?;
     // An unchanged address is not checked again. It may have been closed since it was set, and the other fields must
     // remain changeable.
     if let Some(url) = url.as_ref().filter(|url| !upstream.settings.url.is_same_address(url)) {
         permitted(call, url).await?;
     }
-    amend(call, upstream, |upstream| changed(call, &fields, url.as_ref(), upstream)).await
+    let may_claim_names = call.caller.role == Role::Admin || !is_shared(&configuration, &upstream);
+    let settings = |upstream: &Upstream| {
+        let settings = changed(call, &fields, url.as_ref(), upstream)?;
+        // The admin has shared it for these names. With others, it could take over the images of other groups.
+        if !may_claim_names && settings.owns != upstream.settings.owns {
+            return Err(ApiError::field(
+                "owns",
+                "can only be changed by an admin, because other groups use this upstream",
+            ));
+        }
+        Ok(settings)
+    };
+    amend(call, upstream, settings).await
+}
+
+/// Whether a registry of another group uses the upstream.
+fn is_shared(configuration: &Configuration, upstream: &Upstream) -> bool {
+    let is_foreign =
+        |id| configuration.registries.iter().any(|registry| registry.id == id && registry.group != upstream.group);
+    configuration.links.iter().any(|link| link.upstream == upstream.id && is_foreign(link.registry))
 }
 
 /// The settings of an upstream after a change.

@@ -40,6 +40,10 @@ pub(super) async fn add(
         notes =
             format!("It stands for {name}. In other groups, that applies only if an admin has set it: `{command}`.\n");
     }
+    if !upstream.owns.is_empty() {
+        notes +=
+            &format!("It owns {}: the upstreams after it are not asked for these names.\n", upstream.owns.join(", "));
+    }
     // Also if the gateway's own setting opens all registries.
     if !registry.needs_token {
         notes += "Clients without a token can now pull its images through this registry, with the stored password.\n";

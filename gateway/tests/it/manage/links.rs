@@ -134,6 +134,20 @@ async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_ad
 }
 
 #[tokio::test]
+async fn only_an_admin_changes_what_a_shared_upstream_owns() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/upstreams/1";
+    assert_eq!(office.maintainer().patch(path, json!({ "owns": ["tools/**"] })).await.status, 200);
+    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    for owns in [json!([]), json!(["**"])] {
+        let refused = office.maintainer().patch(path, json!({ "owns": owns })).await;
+        refused.refused("owns", "can only be changed by an admin, because other groups use this upstream");
+    }
+    assert_eq!(office.maintainer().patch(path, json!({ "owns": ["tools/**"], "name": "b" })).await.status, 200);
+    assert_eq!(office.admin().patch(path, json!({ "owns": [] })).await.status, 200);
+}
+
+#[tokio::test]
 async fn a_shared_upstream_is_hardened_for_other_groups_only_if_an_admin_has_marked_it() {
     let office = ManagementWorld::open().await;
     office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
