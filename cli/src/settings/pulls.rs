@@ -1,5 +1,6 @@
 //! Validates the options of a process that serves pulls, before anything is bound or written.
 
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
@@ -240,7 +241,12 @@ pub(crate) fn is_random_token(token: &Secret) -> bool {
     let text = token.expose();
     match text.strip_prefix(TOKEN_PREFIX) {
         Some(rest) => rest.bytes().rev().take_while(u8::is_ascii_alphanumeric).count() >= 26,
-        None => text.len() >= 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        // One in 10^8 random tokens has fewer different digits.
+        None => {
+            text.len() >= 32
+                && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+                && HashSet::<u8>::from_iter(text.bytes()).len() >= 8
+        }
     }
 }
 

@@ -125,6 +125,7 @@ async fn an_admin_token_that_a_person_made_up_is_not_accepted() {
     let world = World::new().await;
     for token in [
         "company-images-2026-admin",
+        "00000000000000000000000000000000",
         "CompanyImagesAdministrator2026Production",
         "rst_the_admin_token_of_the_company_2026",
     ] {

@@ -68,7 +68,7 @@ impl ProviderSignIn {
             return Err(SignInError::Unavailable("too many sign-ins come from this address".to_owned()));
         };
         let result = self.session_token(attempt, code).await.inspect_err(log);
-        if matches!(result, Err(SignInError::Refused(_) | SignInError::IdToken(_))) {
+        if matches!(result, Err(SignInError::Refused(_) | SignInError::IdToken(_) | SignInError::NoRule { .. })) {
             self.refused_sign_ins.add(client, request).await;
         }
         result

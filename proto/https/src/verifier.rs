@@ -57,7 +57,10 @@ impl Verifier {
     ) -> Result<(), Error> {
         let (trusted, anchors): (Vec<_>, Vec<_>) =
             self.trusted().filter_map(|der| Some((der, anchor_from_trusted_cert(der).ok()?))).unzip();
+        let presented = others.iter().filter_map(|der| EndEntityCert::try_from(der).ok());
+        let names: Vec<_> = presented.map(|other| other.issuer().to_vec()).chain([leaf.issuer().to_vec()]).collect();
         let issuers = others.iter().filter_map(|der| anchor_from_trusted_cert(der).ok()).chain(anchors.clone());
+        let issuers = issuers.filter(|issuer| names.iter().any(|name| **name == *issuer.subject));
         let constraints: usize = issuers.filter_map(|issuer| Some(issuer.name_constraints?.len())).sum();
         if others.iter().fold(leaf.der().len(), |sum, der| sum + der.len()) * constraints > NAME_COMPARISONS_MAX {
             return Err(Error::MaximumNameConstraintComparisonsExceeded);

@@ -162,6 +162,11 @@ fn a_hostile_server_causes_little_work() {
     let root = self_signed(params);
     let leaf = signed(CertificateParams::new(names("a")).unwrap(), &root);
     assert!(is_costly(verified(&[&leaf], &root, "a0.corp.example")));
+
+    let unrelated = self_signed(authority("unrelated"));
+    let leaf = signed(CertificateParams::new(names("a")).unwrap(), &unrelated);
+    let trusted = vec![root.der().clone(), unrelated.der().clone()];
+    assert!(verified_by(&[leaf.der().clone()], trusted, "a0.corp.example").is_ok(), "other authorities do not count");
 }
 
 proptest! {
