@@ -300,7 +300,10 @@ async fn a_single_member_that_gets_a_reachable_address_can_grow_to_three() {
     net.node(1).ready().await.expect("it leads again");
     for id in [2, 3] {
         net.start(id).await;
-        net.add(1, id, true).await.expect("it is added");
+        // The member may still be recording its new address, which is a membership change too.
+        while let Err(status) = net.add(1, id, true).await {
+            assert_eq!(status.code(), Code::Aborted, "{status:?}");
+        }
     }
     wait_for_tokens(&net, 3, &names(0..5)).await;
     net.crash(1).await;
