@@ -51,9 +51,9 @@ impl ContentAccessChecker {
         UpstreamAnswer::Here(self.record(&AdmittedReader { target: target.clone(), began: looked_up.revision }).await)
     }
 
-    /// Whether the upstream confirms that it has the target as a blob of `size` bytes. If not, the blob has to be downloaded.
+    /// Whether the upstream confirms that it has the target as a blob, of `size` bytes if that is known. If not, the blob has to be downloaded.
     pub(super) async fn confirms(&self, target: &BlobTarget, size: Option<u64>) -> UpstreamAnswer<bool> {
-        self.probe(target, size).await.map(|confirmed| size.is_some() && confirmed == size)
+        self.probe(target, size).await.map(|confirmed| confirmed.is_some())
     }
 
     /// Lets another (upstream, repository) read a running fill, if its upstream confirms the blob. Returns whether it may.
@@ -73,7 +73,7 @@ impl ContentAccessChecker {
             drop(tokio::time::timeout(self.answer_timeout, fill.answered()).await);
         }
         // A failed fill has no bytes to give access to.
-        let is_admitted = fill.has_no_bytes() || fill.size() == Some(confirmed);
+        let is_admitted = fill.has_no_bytes() || fill.size().is_none_or(|size| size == confirmed);
         let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
         if is_admitted && fill.admit(reader.clone()) {
             self.record(&reader).await;

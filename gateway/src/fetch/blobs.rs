@@ -20,7 +20,7 @@ use super::access::ContentAccessChecker;
 use super::candidates::BlobCandidates;
 use super::client_body::ClientBody;
 use super::coordinator::OtherDownloads;
-use super::error::{FetchError, upstream_fault};
+use super::error::FetchError;
 use super::fill::priority::FillPriority;
 use super::fill::spool::SpoolSpace;
 use super::fills::{Fills, JoinedFill};
@@ -35,7 +35,7 @@ use crate::meta::snapshot::UpstreamView;
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 use crate::policy::{OngoingPermit, Permit};
 use crate::upstream::UpstreamClient;
-use crate::upstream::blob_requests;
+use crate::upstream::blob_requests::{POSSIBLE_MANIFEST_MAX_BYTES, probe};
 use crate::upstream::deadline::Deadline;
 use crate::upstream::error::UpstreamAnswer;
 
@@ -175,17 +175,16 @@ impl Blobs {
                 UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
             }
         }
-        let mut is_separate = needs_download;
+        let mut is_not_admitted = false;
         for _ in 0..JOIN_ATTEMPTS {
             let mut others = OtherDownloads::replacing(looked_up.unreadable);
-            others.is_separate = is_separate;
+            (others.is_separate, others.is_not_admitted) = (needs_download, is_not_admitted);
             let joined = self.fills.join_or_start(target, FillPriority::client(), others, has_copy)?;
             match self.access.admit(target, looked_up, &joined.fill).await {
                 UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
                 UpstreamAnswer::Here(true) => {}
                 UpstreamAnswer::Here(false) => {
-                    self.fills.remove(&joined.fill);
-                    is_separate = true;
+                    is_not_admitted = true;
                     continue;
                 }
             }
@@ -213,7 +212,7 @@ impl Blobs {
         Err(FetchError::Abandoned)
     }
 
-    /// The size of a digest without a download: from the cache, or from the upstream that a GET would ask.
+    /// The size that a GET would report: from the cache, by a probe of the upstream, or else from the download that all clients share.
     pub async fn size(&self, permit: &Permit, digest: &Digest) -> Result<(Option<u64>, CacheStatus), FetchError> {
         let registry = permit.registry();
         let repository = permit.repository();
@@ -238,12 +237,19 @@ impl Blobs {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
             let deadline = Deadline::of(&Requesters::new(permit.requester()), self.timeouts.answer);
-            let answer =
-                blob_requests::size_for_client(&self.client, view, repository, digest, target.size, &deadline).await;
-            if let Ok(UpstreamAnswer::NotHere(miss)) = answer {
+            let answer = match probe(&self.client, view, repository, digest, target.size, &deadline).await {
+                // Only its body shows whether a small blob that no manifest lists is a manifest itself.
+                UpstreamAnswer::Here(size)
+                    if size.is_none_or(|size| target.size.is_none() && size <= POSSIBLE_MANIFEST_MAX_BYTES) =>
+                {
+                    Box::pin(self.open_from(&target, false, false, looked_up)).await?.map(|source| source.size)
+                }
+                answer => answer,
+            };
+            if let UpstreamAnswer::NotHere(miss) = answer {
                 failures.insert(view, target.request_key(), Ok(miss));
             }
-            answer.map_err(|fault| upstream_fault(view, fault))
+            Ok(answer)
         });
         Ok((size.await?, CacheStatus::Miss))
     }

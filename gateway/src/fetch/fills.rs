@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use roadstead_proto::domain::digest::Digest;
 use roadstead_proto::domain::epoch::FencingToken;
-use roadstead_proto::domain::registry::GroupId;
+use roadstead_proto::domain::image::RepositoryName;
+use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::upstream::SourceId;
 use roadstead_proto::trace::{self, Span, SpanKind};
 use roadstead_storage::blob::BlobStore;
@@ -44,7 +45,8 @@ use crate::steps;
 use crate::upstream::UpstreamClient;
 use crate::upstream::circuit_breakers::Circuit;
 
-type FillKey = (SourceId, Digest);
+/// The last part is set for the fill of a repository that was not admitted to the shared one.
+type FillKey = (SourceId, Digest, Option<(UpstreamId, RepositoryName)>);
 
 /// Starts fills and keeps the running ones.
 pub(crate) struct Fills {
@@ -90,8 +92,8 @@ impl Drop for FillGuard {
     }
 }
 
-fn key(target: &BlobTarget) -> FillKey {
-    (target.source(), target.digest)
+fn key(target: &BlobTarget, is_not_admitted: bool) -> FillKey {
+    (target.source(), target.digest, is_not_admitted.then(|| (target.view.upstream.id, target.repository.clone())))
 }
 
 impl Fills {
@@ -160,7 +162,7 @@ impl Fills {
 
     /// The running fill of a digest from a source.
     pub(super) fn find(&self, source: &SourceId, digest: &Digest) -> Option<Arc<Fill>> {
-        self.running().get(&(source.clone(), *digest)).cloned()
+        self.running().get(&(source.clone(), *digest, None)).cloned()
     }
 
     /// The fills that visible groups have started and that have received bytes, oldest first.
@@ -191,9 +193,11 @@ impl Fills {
     /// Removes a fill from the running ones, unless another one has replaced it.
     pub(super) fn remove(&self, fill: &Arc<Fill>) {
         let mut running = self.running();
-        let key = (fill.source.clone(), fill.digest());
-        if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, fill)) {
-            running.remove(&key);
+        for repository in [None, key(fill.target(), true).2] {
+            let key = (fill.source.clone(), fill.digest(), repository);
+            if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, fill)) {
+                running.remove(&key);
+            }
         }
     }
 
@@ -204,7 +208,7 @@ impl Fills {
         size: u64,
         unreadable: Option<FencingToken>,
     ) -> Option<Arc<Fill>> {
-        if self.running().contains_key(&key(target)) {
+        if self.running().contains_key(&key(target, false)) {
             return None;
         }
         // The reader is dropped at once, so that the spool never waits for it.
@@ -231,7 +235,7 @@ impl Fills {
         has_copy: bool,
     ) -> Result<JoinedFill, FetchError> {
         let view = &target.view;
-        let key = key(target);
+        let key = key(target, others.is_not_admitted);
         let joined = {
             let mut running = self.running();
             let current = running.get(&key);
@@ -256,7 +260,7 @@ impl Fills {
                 return Err(upstream_fault(view, fault));
             }
             // The running fill has dropped its beginning, or this repository may not read it.
-            others.is_separate |= current.is_some();
+            others.is_separate |= current.is_some() || others.is_not_admitted;
             let fill = Arc::new(Fill::new(
                 target.clone(),
                 self.metadata.generation(),

@@ -65,18 +65,6 @@ fn sorted(mut tags: Vec<Tag>) -> Tags {
     tags.into()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tags_are_sorted_and_unique() {
-        let tags = ["b", "a", "B", "10", "9", "a"].map(|tag| tag.parse().unwrap());
-        let ordered: Vec<String> = sorted(tags.to_vec()).iter().map(Tag::to_string).collect();
-        assert_eq!(ordered, ["10", "9", "B", "a", "b"]);
-    }
-}
-
 /// Lists by upstream and repository.
 pub(super) struct ListCache {
     /// Each with the credentials that it was fetched with. After a new password, it is stale.
@@ -185,5 +173,17 @@ fn validity(answer: &UpstreamAnswer<Tags>) -> Duration {
     match answer {
         UpstreamAnswer::Here(_) => limits::LIST_VALIDITY,
         UpstreamAnswer::NotHere(_) => limits::NOT_HERE_TTL,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_are_sorted_and_unique() {
+        let tags = ["b", "a", "B", "10", "9", "a"].map(|tag| tag.parse().unwrap());
+        let ordered: Vec<String> = sorted(tags.to_vec()).iter().map(Tag::to_string).collect();
+        assert_eq!(ordered, ["10", "9", "B", "a", "b"]);
     }
 }

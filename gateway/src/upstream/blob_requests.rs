@@ -21,7 +21,7 @@ use crate::meta::snapshot::UpstreamView;
 use crate::upstream::deadline::Deadline;
 
 /// Blobs up to this size may be manifests: most registries serve those under both endpoints.
-const POSSIBLE_MANIFEST_MAX_BYTES: u64 = 64 * 1024;
+pub const POSSIBLE_MANIFEST_MAX_BYTES: u64 = 64 * 1024;
 /// How long to wait for the bytes of such a blob.
 const MANIFEST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -129,34 +129,14 @@ pub async fn probe(
     first_byte.purpose = Purpose::Probe;
     first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
     let size = |response: HttpResponse| match response.status {
-        StatusCode::OK => content_length(&response.headers),
+        // A server that ignores the range may be sending anything. Only the expected size shows that it is the blob.
+        StatusCode::OK => expected.and(content_length(&response.headers)),
         _ => header(&response.headers, &CONTENT_RANGE).and_then(whole_size),
     };
     match first_byte.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => UpstreamAnswer::Here(size(response).filter(is_expected)),
         Ok(UpstreamAnswer::NotHere(miss @ UpstreamMiss::NotFound)) => UpstreamAnswer::NotHere(miss),
         Ok(UpstreamAnswer::NotHere(_)) | Err(_) => UpstreamAnswer::Here(None),
-    }
-}
-
-/// What a client's HEAD request has to report: the answer and the size that a GET would have. `stated` is the size in a manifest.
-pub async fn size_for_client(
-    client: &UpstreamClient,
-    view: &UpstreamView,
-    repository: &RepositoryName,
-    digest: &Digest,
-    stated: Option<u64>,
-    deadline: &Deadline,
-) -> Result<UpstreamAnswer<Option<u64>>, UpstreamFault> {
-    match probe(client, view, repository, digest, stated, deadline).await {
-        UpstreamAnswer::NotHere(miss) => Ok(UpstreamAnswer::NotHere(miss)),
-        UpstreamAnswer::Here(Some(size)) if stated.is_some() || size > POSSIBLE_MANIFEST_MAX_BYTES => {
-            Ok(UpstreamAnswer::Here(Some(size)))
-        }
-        // A small body shows whether it is a manifest. A large one is not read.
-        UpstreamAnswer::Here(_) => {
-            Ok(get(client, view, repository, digest, 0, deadline).await?.map(|blob| blob.size.or(stated)))
-        }
     }
 }
 

@@ -65,6 +65,25 @@ async fn a_failed_head_of_a_layer_decides_nothing() {
 }
 
 #[tokio::test]
+async fn heads_of_a_layer_without_a_stated_length_share_its_one_download() {
+    let world = World::start().await;
+    let image = image(5);
+    let layer = image.layers()[0].digest();
+    world.upstream().push("a", "x", &image);
+    world
+        .upstream()
+        .set_faults([Fault::new(Effect::Chunked).on(Kind::BlobHead), Fault::new(Effect::Chunked).on(Kind::BlobGet)]);
+    world.upstream().start_request_log();
+    for _ in 0..3 {
+        assert_eq!(world.head(&blob("a", layer)).await.status, StatusCode::OK);
+    }
+    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+    let requests = world.upstream().request_log();
+    let downloads = requests.iter().filter(|request| request.kind == Kind::BlobGet && request.range.is_none());
+    assert_eq!(downloads.count(), 1);
+}
+
+#[tokio::test]
 async fn a_refused_head_of_a_manifest_is_repeated_as_get() {
     for status in [400, 401, 404, 500] {
         let world = World::start().await;
@@ -94,6 +113,30 @@ async fn a_layer_is_downloaded_again_if_no_probe_confirms_it() {
         }
         assert_eq!(world.get(&blob("two", layer)).await.digest(), layer, "stored: {is_stored}");
     }
+}
+
+#[tokio::test]
+async fn repositories_that_no_probe_confirms_download_a_layer_once_each() {
+    let world = World::start().await;
+    let image = image(6);
+    let layer = image.layers()[0].digest();
+    world.upstream().push("one", "x", &image);
+    world.upstream().push("two", "x", &image);
+    let hangs = Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet);
+    world.upstream().set_faults([
+        Fault::refuse_head(),
+        Fault::new(Effect::IgnoreRange),
+        Fault::new(Effect::Chunked),
+        hangs,
+    ]);
+    world.upstream().start_request_log();
+    let mut pulls = Vec::new();
+    for name in ["one", "two", "one", "two"] {
+        pulls.push(world.begin(&blob(name, layer)).await);
+    }
+    let requests = world.upstream().request_log();
+    let downloads = requests.iter().filter(|request| request.kind == Kind::BlobGet && request.range.is_none());
+    assert_eq!(downloads.count(), 2);
 }
 
 #[tokio::test]

@@ -244,7 +244,7 @@ pub(super) fn can_cause_failure(effect: &Effect) -> bool {
 }
 
 /// Whether the upstream refuses tokens that it has just issued. A busy machine may need more than a second to use one.
-fn has_expiring_tokens(scenario: &Scenario) -> bool {
+pub(super) fn has_expiring_tokens(scenario: &Scenario) -> bool {
     matches!(scenario.auth, AuthPlan::AnonymousToken(1) | AuthPlan::Token(1))
         || scenario.events.iter().any(|event| event.kind == EventKind::RevokeTokens)
 }

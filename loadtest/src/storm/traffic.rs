@@ -4,10 +4,10 @@
 //! sender's socket: they count as sent but never arrive, and have to be sent again. The check allows for them, at most
 //! one socket buffer per reset answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::answers::can_cause_failure;
+use super::answers::{can_cause_failure, has_expiring_tokens};
 use super::scenario::Scenario;
 use crate::image::Image;
 use crate::registry::{Effect, End, Kind, LoggedRequest};
@@ -32,7 +32,7 @@ pub(super) fn judge_traffic(scenario: &Scenario, images: &[Image], requests: &[L
     for (digest, size) in blobs {
         let downloads: Vec<&LoggedRequest> =
             requests.iter().filter(|request| is_download_of(request, digest)).collect();
-        let forced = check_blob(digest, size, &downloads, outage, verdict);
+        let forced = check_blob(digest, size, &downloads, outage, separate_downloads(scenario, &downloads), verdict);
         traffic.content += size;
         traffic.forced += forced;
     }
@@ -55,14 +55,21 @@ fn is_download_of(request: &LoggedRequest, digest: &str) -> bool {
 }
 
 /// Returns the bytes that faults allowed in addition to the size of the blob.
-fn check_blob(digest: &str, size: u64, downloads: &[&LoggedRequest], outage: bool, verdict: &mut Verdict) -> u64 {
+fn check_blob(
+    digest: &str,
+    size: u64,
+    downloads: &[&LoggedRequest],
+    outage: bool,
+    separate: u64,
+    verdict: &mut Verdict,
+) -> u64 {
     let sent: u64 = downloads.iter().map(|request| request.sent).sum();
     let started = downloads.iter().filter(|request| has_content(request) && request.range.is_none()).count() as u64;
     let costs: Vec<FaultCost> = downloads.iter().map(|request| cost(request, size, outage)).collect();
     let interrupted = costs.iter().filter(|cost| cost.interrupts).count() as u64;
     let abandoned = interrupted / RESUMES_MAX;
-    let forced = costs.iter().map(|cost| cost.bytes).sum::<u64>() + abandoned * size;
-    let restarts = costs.iter().filter(|cost| cost.restarts).count() as u64 + abandoned;
+    let forced = costs.iter().map(|cost| cost.bytes).sum::<u64>() + (abandoned + separate) * size;
+    let restarts = costs.iter().filter(|cost| cost.restarts).count() as u64 + abandoned + separate;
     if started > 1 + restarts {
         let details = format!(
             "the download of {digest} was started {started} times, but faults explain only {restarts} restarts"
@@ -75,6 +82,21 @@ fn check_blob(digest: &str, size: u64, downloads: &[&LoggedRequest], outage: boo
         verdict.add(Rule::TooManyBytes, format!("{details}: {downloads:?}"));
     }
     forced
+}
+
+/// A repository downloads a blob itself if its probe fails, or finds another size than the running download has.
+fn separate_downloads(scenario: &Scenario, downloads: &[&LoggedRequest]) -> u64 {
+    let repositories: BTreeSet<&str> = downloads.iter().filter_map(|request| request.repository.as_deref()).collect();
+    let confirms_nothing = |request: &&&LoggedRequest| match request.range.as_deref() {
+        Some(PROBE) => request.status == Some(200) || request.effects.iter().any(can_cause_failure),
+        _ => request.effects.iter().any(|effect| matches!(effect, Effect::WrongLength { .. })),
+    };
+    // These can fail a probe without an effect in its log entry.
+    let is_disturbed = !scenario.events.is_empty()
+        || has_expiring_tokens(scenario)
+        || scenario.faults.iter().any(|fault| fault.kinds.contains(&Kind::Token) && can_cause_failure(&fault.effect));
+    let failures = downloads.iter().filter(confirms_nothing).count() + usize::from(is_disturbed);
+    (failures * repositories.len().saturating_sub(1)) as u64
 }
 
 /// The additional cost of a faulty answer.

@@ -36,7 +36,7 @@ fn rules(requests: &[LoggedRequest]) -> Vec<Rule> {
 
 fn rules_with(outage: bool, requests: &[LoggedRequest]) -> Vec<Rule> {
     let mut verdict = Verdict::default();
-    check_blob("sha256:0", SIZE, &requests.iter().collect::<Vec<_>>(), outage, &mut verdict);
+    check_blob("sha256:0", SIZE, &requests.iter().collect::<Vec<_>>(), outage, 0, &mut verdict);
     verdict.violations.into_iter().map(|violation| violation.rule).collect()
 }
 

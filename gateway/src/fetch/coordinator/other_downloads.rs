@@ -35,6 +35,8 @@ pub(in crate::fetch) struct OtherDownloads {
     /// Another download of the source holds the lease, and this one cannot use it: its unbacked spool has dropped the
     /// beginning, or this repository may not read it. Or the store fails to read its objects. This one is served to its own clients only.
     pub(in crate::fetch) is_separate: bool,
+    /// No probe has confirmed the blob for this repository. Its clients share a fill beside the running one.
+    pub(in crate::fetch) is_not_admitted: bool,
     /// Another gateway chose this one to lead while no leases are granted.
     pub(super) is_chosen: bool,
     /// The missing or damaged object that this download replaces.
