@@ -84,7 +84,7 @@ async fn fixture_with(
     gateway: &str,
 ) -> Fixture {
     let telemetry = Telemetry::new().unwrap();
-    let tier = ObjectTier::open_store(Arc::clone(&store) as _, &checksum_keys(), Options::local(8 << 20, 1 << 20))
+    let tier = ObjectTier::open(Arc::clone(&store) as _, None, &checksum_keys(), Options::local(8 << 20, 1 << 20))
         .await
         .unwrap();
     let segments = tier.segments();

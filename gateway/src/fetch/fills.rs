@@ -20,7 +20,6 @@ use roadstead_proto::domain::image::RepositoryName;
 use roadstead_proto::domain::registry::{GroupId, UpstreamId};
 use roadstead_proto::domain::upstream::SourceId;
 use roadstead_proto::trace::{self, Span, SpanKind};
-use roadstead_storage::blob::BlobStore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -40,9 +39,7 @@ use super::read_stored::read_stored;
 use super::target::BlobTarget;
 use crate::api::Download;
 use crate::loop_detection;
-use crate::metadata_cache::MetadataCache;
 use crate::steps;
-use crate::upstream::UpstreamClient;
 use crate::upstream::circuit_breakers::Circuit;
 
 /// The last part is set for the fill of a repository that was not admitted to the shared one.
@@ -52,16 +49,9 @@ type FillKey = (SourceId, Digest, Option<(UpstreamId, RepositoryName)>);
 pub(crate) struct Fills {
     running: Mutex<HashMap<FillKey, Arc<Fill>>>,
     space: SpoolSpace,
-    client: Arc<UpstreamClient>,
-    metadata: Arc<MetadataCache>,
-    store: Arc<dyn BlobStore>,
-    access: Arc<ContentAccessChecker>,
-    coordinator: Arc<Coordinator>,
     leader: Leader,
     follower: Follower,
     limits: DownloadLimits,
-    /// Cancelled when the process drains. No prefetch runs after that.
-    draining: CancellationToken,
     tasks: TaskTracker,
 }
 
@@ -83,7 +73,7 @@ struct FillGuard {
 impl Drop for FillGuard {
     fn drop(&mut self) {
         if self.fill.has_no_bytes() && !self.fill.is_refused() {
-            self.fills.metadata.failures.download_failed(self.fill.target().entry());
+            self.fills.leader.metadata.failures.download_failed(self.fill.target().entry());
         }
         self.fills.remove(&self.fill);
         // Takes effect only if the task ended without a result: a final state stays.
@@ -109,18 +99,6 @@ impl Fills {
             access: Arc::clone(&access),
             random,
         });
-        let leader = Leader {
-            client: Arc::clone(&client),
-            regions,
-            metadata: Arc::clone(&metadata),
-            store: Arc::clone(&store),
-            recorder,
-            access: Arc::clone(&access),
-            coordinator: Arc::clone(&coordinator),
-            objects,
-            timeouts,
-            draining: draining.clone(),
-        };
         let follower = Follower {
             dialer,
             store: Arc::clone(&store),
@@ -129,25 +107,14 @@ impl Fills {
             metrics,
             draining: draining.clone(),
         };
-        Self {
-            running: Mutex::default(),
-            space,
-            client,
-            metadata,
-            store,
-            access,
-            coordinator,
-            leader,
-            follower,
-            limits: DownloadLimits::new(),
-            draining,
-            tasks,
-        }
+        let leader =
+            Leader { client, regions, metadata, store, recorder, access, coordinator, objects, timeouts, draining };
+        Self { running: Mutex::default(), space, leader, follower, limits: DownloadLimits::new(), tasks }
     }
 
     /// Prepares for the end of the process: prefetches are cancelled, client fills run to their end.
     pub(super) fn drain(&self) {
-        self.draining.cancel();
+        self.leader.draining.cancel();
     }
 
     /// Waits until few enough downloads are running for a prefetch to start.
@@ -256,14 +223,14 @@ impl Fills {
                 let reader = has_access.then(|| fill.spool().attach()).flatten();
                 return Ok(JoinedFill { fill: Arc::clone(fill), reader, is_first: false });
             }
-            if !has_copy && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.requester) {
+            if !has_copy && let Some(fault) = self.leader.client.open_fault(view, Circuit::Blobs, &target.requester) {
                 return Err(upstream_fault(view, fault));
             }
             // The running fill has dropped its beginning, or this repository may not read it.
             others.is_separate |= current.is_some() || others.is_not_admitted;
             let fill = Arc::new(Fill::new(
                 target.clone(),
-                self.metadata.generation(),
+                self.leader.metadata.generation(),
                 self.space.spool(target.requester.group),
                 priority,
             ));
@@ -272,7 +239,7 @@ impl Fills {
             JoinedFill { fill, reader: Some(reader), is_first: true }
         };
         let fill = Arc::clone(&joined.fill);
-        let draining = self.draining.clone();
+        let draining = self.leader.draining.clone();
         let abandoned_prefetch = async move {
             draining.cancelled().await;
             if !fill.priority().is_prefetch() {
@@ -299,7 +266,7 @@ impl Fills {
         let mut slot = Some(self.limits.lead(fill.requesters(), source).await);
         let mut intake = Intake::new(fill, self.leader.timeouts.standstill);
         loop {
-            let step = match self.coordinator.role(fill, &mut others, intake.is_open()).await {
+            let step = match self.leader.coordinator.role(fill, &mut others, intake.is_open()).await {
                 Ok(Role::Lead(coordination)) => {
                     if slot.is_none() {
                         slot = Some(self.limits.lead(fill.requesters(), source).await);
@@ -316,7 +283,8 @@ impl Fills {
                     self.follower.follow(fill, &peer, &mut others, &mut intake).await
                 }
                 Ok(Role::ReadStored(content)) => {
-                    read_stored(&*self.store, &self.access, fill, *content, &mut others, &mut intake).await
+                    let Leader { store, access, .. } = &self.leader;
+                    read_stored(&**store, access, fill, *content, &mut others, &mut intake).await
                 }
                 Err(end) => return fill.enter(end),
             };

@@ -49,25 +49,17 @@ impl ObjectTier {
         let path = path.to_owned();
         let opened = offload(move || LocalDirectory::open(&path, FreeSpaceFloor(options.min_free_bytes))).await;
         let (directory, store) = opened.map_err(|_| StorageError::unavailable(Operation::Probe, TaskAborted))??;
-        Self::open(Arc::new(store), None, Some(Arc::new(directory)), keys, options).await
+        Self::checked(Inner::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options)).await
     }
 
-    /// Opens any store whose uploads clean up after themselves when dropped.
-    pub async fn open_store(
+    /// Opens any store. `uploads` is for one that keeps the parts of abandoned uploads until they are aborted.
+    pub async fn open(
         store: Arc<dyn ObjectStore>,
+        uploads: Option<Arc<dyn MultipartStore>>,
         keys: &ChecksumKeys,
         options: Options,
     ) -> Result<Self, BackendError> {
-        Self::open(store, None, None, keys, options).await
-    }
-
-    /// Opens a store that keeps the parts of abandoned uploads until they are aborted.
-    pub async fn open_cloud<S: ObjectStore + MultipartStore>(
-        store: Arc<S>,
-        keys: &ChecksumKeys,
-        options: Options,
-    ) -> Result<Self, BackendError> {
-        Self::open(Arc::clone(&store) as _, Some(store), None, keys, options).await
+        Self::checked(Inner::new(store, uploads, None, None, keys.clone(), options)).await
     }
 
     /// The tier over a bucket. Sends no request: nothing may be written before [`ObjectTier::check_layout`] has succeeded.
@@ -86,14 +78,7 @@ impl ObjectTier {
         self.inner.rejects_signed_urls.store(true, Ordering::Relaxed);
     }
 
-    async fn open(
-        store: Arc<dyn ObjectStore>,
-        uploads: Option<Arc<dyn MultipartStore>>,
-        local: Option<Arc<LocalDirectory>>,
-        keys: &ChecksumKeys,
-        options: Options,
-    ) -> Result<Self, BackendError> {
-        let inner = Inner::new(store, uploads, None, local, keys.clone(), options);
+    async fn checked(inner: Inner) -> Result<Self, BackendError> {
         inner.check_marker().await?;
         Ok(Self { inner: Arc::new(inner) })
     }

@@ -125,10 +125,8 @@ impl FaultyStore {
     /// Builds the whole stack over this store, like [`crate::open()`]. Ignores the configured backend.
     pub async fn stack(self: &Arc<Self>, config: &Config, meter: &Meter) -> Arc<dyn BlobStore> {
         let options = Options::local(config.upload_bytes, config.checksum_bytes());
-        let objects = match self.uploads {
-            Some(_) => ObjectTier::open_cloud(Arc::clone(self), &checksum_keys(), options).await,
-            None => ObjectTier::open_store(Arc::clone(self) as _, &checksum_keys(), options).await,
-        };
+        let uploads = self.uploads.is_some().then(|| Arc::clone(self) as _);
+        let objects = ObjectTier::open(Arc::clone(self) as _, uploads, &checksum_keys(), options).await;
         crate::open::stack(objects.unwrap(), config, meter)
     }
 

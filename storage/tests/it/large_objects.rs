@@ -18,7 +18,7 @@ const PART: usize = 8;
 async fn objects_of_more_than_ten_thousand_smallest_parts_are_stored() {
     let bucket = FaultyStore::in_memory_bucket();
     let options = Options { part_bytes: PART, ..Options::cloud(64, MIB) };
-    let tier = ObjectTier::open_cloud(bucket, &checksum_keys(), options).await.unwrap();
+    let tier = ObjectTier::open(Arc::clone(&bucket) as _, Some(bucket), &checksum_keys(), options).await.unwrap();
     let store = stack(tier, &Config::local("unused"), &meter());
     for (length, is_stated) in [(80_001, true), (5_000_000, true), (524_288, false)] {
         let sample = Sample::new(length, 1);
@@ -31,7 +31,14 @@ async fn objects_of_more_than_ten_thousand_smallest_parts_are_stored() {
 #[tokio::test]
 async fn checksums_that_exceed_their_memory_are_loaded_once() {
     let bucket = FaultyStore::in_memory_bucket();
-    let tier = ObjectTier::open_cloud(Arc::clone(&bucket), &checksum_keys(), Options::cloud(MIB, 100)).await.unwrap();
+    let tier = ObjectTier::open(
+        Arc::clone(&bucket) as _,
+        Some(Arc::clone(&bucket) as _),
+        &checksum_keys(),
+        Options::cloud(MIB, 100),
+    )
+    .await
+    .unwrap();
     let sample = Sample::new(5 << 20, 1);
     sample.put(&tier).await;
     bucket.fail_at(Op::Get, ".sums", When::After(1), FaultKind::Unavailable);

@@ -41,7 +41,7 @@ async fn old_uncommitted_files_and_empty_days_are_removed_from_a_directory() {
 async fn old_probes_of_a_start_are_removed_from_a_bucket() {
     let bucket = Arc::new(InMemory::new());
     let probe = "roadstead-trials/00ff/created".into();
-    let store = ObjectTier::open_store(bucket.clone(), &checksum_keys(), Options::cloud(MEMORY, MEMORY)).await.unwrap();
+    let store = ObjectTier::open(bucket.clone(), None, &checksum_keys(), Options::cloud(MEMORY, MEMORY)).await.unwrap();
     bucket.put(&probe, "probe".into()).await.unwrap();
     store.abort_uploads(SystemClock.now().before(HOUR)).await.unwrap();
     assert!(bucket.head(&probe).await.is_ok());

@@ -140,7 +140,7 @@ async fn a_store_with_another_layout_is_not_opened() {
     for marker in ["roadstead-store 2\n", "", "another file"] {
         let bucket = Arc::new(InMemory::new());
         bucket.put(&"roadstead-store".into(), marker.into()).await.unwrap();
-        let error = ObjectTier::open_store(Arc::clone(&bucket) as _, &checksum_keys(), options()).await.unwrap_err();
+        let error = ObjectTier::open(Arc::clone(&bucket) as _, None, &checksum_keys(), options()).await.unwrap_err();
         assert!(matches!(&error, BackendError::Layout { found } if found == marker), "{error:?}");
         let objects: Vec<_> = bucket.list(None).try_collect().await.unwrap();
         assert_eq!(objects.len(), 1, "nothing was written to it");

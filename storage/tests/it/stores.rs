@@ -36,7 +36,7 @@ pub(crate) async fn tier_at(path: &Path) -> ObjectTier {
 
 /// The object tier alone over any object store.
 pub(crate) async fn tier_over(store: Arc<dyn ObjectStore>) -> ObjectTier {
-    ObjectTier::open_store(store, &checksum_keys(), options()).await.unwrap()
+    ObjectTier::open(store, None, &checksum_keys(), options()).await.unwrap()
 }
 
 /// A memory tier over `slow`.
@@ -52,7 +52,10 @@ pub(crate) fn cloud_options() -> Options {
 /// The object tier alone over a bucket that keeps the parts of abandoned uploads.
 pub(crate) async fn tier_over_bucket() -> (Arc<FaultyStore>, ObjectTier) {
     let bucket = FaultyStore::in_memory_bucket();
-    let tier = ObjectTier::open_cloud(Arc::clone(&bucket), &checksum_keys(), cloud_options()).await.unwrap();
+    let tier =
+        ObjectTier::open(Arc::clone(&bucket) as _, Some(Arc::clone(&bucket) as _), &checksum_keys(), cloud_options())
+            .await
+            .unwrap();
     (bucket, tier)
 }
 

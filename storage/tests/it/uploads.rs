@@ -217,7 +217,7 @@ async fn a_slow_store_limits_the_rate_of_the_body() {
 async fn all_uploads_share_one_memory_budget() {
     let faulty = FaultyStore::new(Arc::new(InMemory::new()));
     let options = Options { upload_bytes: 2 * PART as u64, ..Options::local(0, MIB) };
-    let tier = ObjectTier::open_store(Arc::clone(&faulty) as _, &checksum_keys(), options).await.unwrap();
+    let tier = ObjectTier::open(Arc::clone(&faulty) as _, None, &checksum_keys(), options).await.unwrap();
     let gate = Gate::default();
     let bytes_read = Arc::new(AtomicUsize::new(0));
     faulty.fail(Op::Part, When::Always, FaultKind::Held(gate.clone()));
@@ -244,7 +244,7 @@ async fn all_uploads_share_one_memory_budget() {
 #[tokio::test]
 async fn bodies_that_have_only_begun_leave_the_memory_to_others() {
     let options = Options { upload_bytes: PART as u64, ..Options::local(0, MIB) };
-    let tier = ObjectTier::open_store(Arc::new(InMemory::new()), &checksum_keys(), options).await.unwrap();
+    let tier = ObjectTier::open(Arc::new(InMemory::new()), None, &checksum_keys(), options).await.unwrap();
     for seed in 0..4 {
         let tier = tier.clone();
         let key = Sample::new(1, seed).key;
@@ -258,7 +258,7 @@ async fn bodies_that_have_only_begun_leave_the_memory_to_others() {
 #[tokio::test]
 async fn an_endless_body_is_refused() {
     let options = Options { object_bytes: 3 * MIB, ..Options::local(8 * MIB, MIB) };
-    let tier = ObjectTier::open_store(Arc::new(InMemory::new()), &checksum_keys(), options).await.unwrap();
+    let tier = ObjectTier::open(Arc::new(InMemory::new()), None, &checksum_keys(), options).await.unwrap();
     let sample = Sample::new(3 << 20, 1);
     sample.put(&tier).await;
     let endless = futures::stream::repeat_with(|| Ok(Bytes::from_static(&[0; 1000])));
@@ -368,7 +368,10 @@ async fn the_parts_of_a_gateway_that_never_returns_are_aborted_by_another_one() 
     sample.put_until_killed(Arc::new(tier)).await;
     assert_eq!((bucket.running_uploads(), stored(&bucket).await), (1, Vec::new()));
 
-    let other = ObjectTier::open_cloud(Arc::clone(&bucket), &checksum_keys(), cloud_options()).await.unwrap();
+    let other =
+        ObjectTier::open(Arc::clone(&bucket) as _, Some(Arc::clone(&bucket) as _), &checksum_keys(), cloud_options())
+            .await
+            .unwrap();
     assert_eq!(other.abort_uploads(Timestamp(0)).await.unwrap(), 0, "the upload may still be running");
     assert_eq!(bucket.running_uploads(), 1);
     assert_eq!(other.abort_uploads(Timestamp(u64::MAX)).await.unwrap(), 1);

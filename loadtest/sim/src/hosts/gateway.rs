@@ -90,7 +90,7 @@ pub(crate) async fn components(
     let storage = roadstead_storage::config::Config::local("unused");
     let options = Options { part_bytes: PART_BYTES, ..Options::cloud(storage.upload_bytes, CHECKSUM_BYTES) };
     let keys = ChecksumKeys::new(&[1; 32], &[]);
-    let objects = match ObjectTier::open_cloud(Arc::clone(bucket), &keys, options).await {
+    let objects = match ObjectTier::open(Arc::clone(bucket) as _, Some(Arc::clone(bucket) as _), &keys, options).await {
         Ok(objects) => objects,
         Err(error) => {
             tracing::debug!(%error, "cannot open the bucket");
