@@ -1,5 +1,5 @@
-# Publishes a release for each tag `vVERSION`: programs, Debian packages and the container image, for amd64 and arm64. The gate (.ci/run)
-# tests amd64 only.
+# Publishes a release for each tag `vVERSION`: programs, Debian packages and the container image, for amd64 and arm64. The checks
+# test amd64 only.
 name: release
 
 on:

@@ -48,7 +48,6 @@ struct Server {
     process: Child,
     directory: PathBuf,
     url: String,
-    admin_url: String,
 }
 
 impl Drop for Server {
@@ -69,10 +68,9 @@ impl Server {
         let lines = lines.take_while(|line| line.as_ref().is_ok_and(|line| !line.contains("docker pull")));
         let lines: Vec<String> = lines.collect::<Result<_, _>>()?;
         let field = |name| lines.iter().find_map(|line| line.trim().strip_prefix(name)).map(str::trim);
-        let (prefix, metrics) = field("Pull prefix").zip(field("Metrics")).ok_or("roadstead did not start")?;
+        let prefix = field("Pull prefix").ok_or("roadstead did not start")?;
         let url = format!("http://{}", prefix.split('/').next().unwrap_or_default());
-        let admin_url = metrics.trim_end_matches("/metrics").to_owned();
-        Ok(Self { process, directory: directory.to_owned(), url, admin_url })
+        Ok(Self { process, directory: directory.to_owned(), url })
     }
 
     /// Ends it, and syncs its files.
@@ -80,20 +78,6 @@ impl Server {
         Command::new("kill").arg(self.process.id().to_string()).status()?;
         self.process.wait()?;
         Ok(())
-    }
-
-    /// Waits until the indexes of the metadata, which the filled rows lack, have all objects.
-    async fn until_indexed(&self, objects: u64) -> Result<(), Failure> {
-        loop {
-            let metrics = reqwest::get(format!("{}/metrics", self.admin_url)).await?.text().await?;
-            let live =
-                metrics.lines().find(|line| line.starts_with("roadstead_store_objects{") && line.contains("live"));
-            let live = live.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-            if live.is_some_and(|live| live >= objects as f64) {
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
     }
 
     fn collect(&self) -> Result<Child, Failure> {
@@ -164,8 +148,7 @@ async fn measure(arguments: &Arguments, directory: &Path, upstream: &Upstream) -
     fill::fill(&directory.join("node"), arguments.entries)?;
     create_objects(&directory.join("blobs"), arguments.entries)?;
     let server = Server::start(directory, upstream)?;
-    server.until_indexed(arguments.entries).await?;
-    println!("{} objects are stored and indexed", arguments.entries);
+    println!("{} objects are stored", arguments.entries);
 
     let time = Some(Span(Duration::from_secs(arguments.seconds)));
     let load = Load { client: ClientKind::Layers, runners: 16, time, verify: false, ..Load::default() };

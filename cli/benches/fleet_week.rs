@@ -5,7 +5,7 @@
 //! The pulls are not made: they are drawn at random, and proposed to the node as the commands that gateways would send. Then
 //! `roadstead serve` runs on that node, and answers the questions over HTTP.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{self, Child, Stdio};
@@ -16,18 +16,16 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use roadstead_node::testing::fill;
 use roadstead_node::{Components, Config, Node};
-use roadstead_proto::domain::command::{Command, CreateRegistry};
-use roadstead_proto::domain::daily::{AccountName, DailyUse, Day, PullSubject, UseCounts};
-use roadstead_proto::domain::image::Reference;
-use roadstead_proto::domain::outcome::Outcome;
-use roadstead_proto::domain::registry::{GroupId, RegistryId, UpstreamId};
-use roadstead_proto::domain::story::{Step, Story};
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::domain::traffic::{
-    HALF_HOURS_PER_DAY, HalfHour, TrafficCounts, TrafficReport, TrafficSeries, TrafficSource,
-};
-use roadstead_proto::domain::upstream::UpstreamSettings;
-use roadstead_proto::meta::MetaStore;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::day::Day;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::metadata::command::{Command, CreateRegistry};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::records::statistics::{Counts, HALF_HOURS_PER_DAY, HalfHour, Series, StatisticsRow};
+use roadstead_proto::records::story::{Step, Story};
+use roadstead_proto::time::Timestamp;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -152,12 +150,13 @@ async fn create_team(meta: &dyn MetaStore, number: usize) -> Result<Team, Failur
 /// An image that a project pulls.
 struct Dependency {
     registry: RegistryId,
-    subject: PullSubject,
+    /// A row of the series of images, without a time and counts.
+    image: StatisticsRow,
     bytes: u64,
 }
 
 /// The images of all projects. Their popularity follows Zipf's law.
-fn dependencies(teams: &[Team], random: &mut StdRng) -> Result<Vec<Dependency>, Failure> {
+fn dependencies(teams: &[Team], random: &mut StdRng) -> Vec<Dependency> {
     let harmonic = |sum: &mut f64, rank| {
         *sum += 1.0 / rank as f64;
         Some(*sum)
@@ -168,31 +167,28 @@ fn dependencies(teams: &[Team], random: &mut StdRng) -> Result<Vec<Dependency>, 
         let drawn = random.random_range(0.0..popularity[IMAGES - 1]);
         let image = popularity.partition_point(|sum| *sum < drawn);
         let team = &teams[project % TEAMS];
-        let subject = PullSubject {
-            upstream: team.upstreams[image % UPSTREAMS.len()],
-            repository: format!("library/image-{image}").parse()?,
-            tag: Some(format!("1.{}", project % 3).parse()?),
-            principal: AccountName::of(&format!("job:team-{}/project-{project}", project % TEAMS)),
+        let row = StatisticsRow {
+            series: Series::Images.into(),
+            registry: Some(team.registry.0),
+            upstream: Some(team.upstreams[image % UPSTREAMS.len()].0),
+            repository: format!("library/image-{image}"),
+            tag: format!("1.{}", project % 3),
+            account: format!("job:team-{}/project-{project}", project % TEAMS),
+            ..StatisticsRow::default()
         };
-        dependencies.push(Dependency { registry: team.registry, subject, bytes: (10 + image as u64 % 200) << 20 });
+        dependencies.push(Dependency { registry: team.registry, image: row, bytes: (10 + image as u64 % 200) << 20 });
     }
-    Ok(dependencies)
+    dependencies
 }
 
 /// What one pull adds to the traffic.
-fn draw_pull(bytes: u64, random: &mut StdRng) -> TrafficCounts {
-    let none = TrafficCounts::default();
-    let served = TrafficCounts { pulls: 1, served_bytes: bytes, ..none };
+fn draw_pull(bytes: u64, random: &mut StdRng) -> Counts {
+    let none = Counts::default();
+    let served = Counts { pulls: 1, served_bytes: bytes, ..none };
     match random.random_range(0..10_000) {
-        0..5 => TrafficCounts {
-            failed_pulls: 1,
-            upstream_requests: 1,
-            upstream_faults: 1,
-            response_micros: 900_000,
-            ..none
-        },
-        5..25 => TrafficCounts { refused_pulls: 1, ..none },
-        25..225 => TrafficCounts {
+        0..5 => Counts { failed_pulls: 1, upstream_requests: 1, upstream_faults: 1, response_micros: 900_000, ..none },
+        5..25 => Counts { refused_pulls: 1, ..none },
+        25..225 => Counts {
             downloaded_bytes: bytes,
             download_micros: bytes / 30,
             upstream_requests: 8,
@@ -200,50 +196,43 @@ fn draw_pull(bytes: u64, random: &mut StdRng) -> TrafficCounts {
             manifest_downloads: 2,
             ..served
         },
-        225..725 => TrafficCounts { upstream_requests: 1, response_micros: 150_000, ..served },
-        _ => TrafficCounts { hits: 1, ..served },
+        225..725 => Counts { upstream_requests: 1, response_micros: 150_000, ..served },
+        _ => Counts { hits: 1, ..served },
     }
 }
 
 /// The commands for one day. Pulls are spread evenly, which fills the most half hours.
 fn commands(day: Day, dependencies: &[Dependency], random: &mut StdRng) -> Vec<Command> {
-    let mut uses = BTreeMap::<(RegistryId, &PullSubject), UseCounts>::new();
-    let mut traffic = BTreeMap::<TrafficSource, TrafficCounts>::new();
+    let mut sums = HashMap::<StatisticsRow, Counts>::new();
     for _ in 0..PULLS_PER_DAY {
-        let Dependency { registry, subject, bytes } = &dependencies[random.random_range(0..dependencies.len())];
-        let half_hour = HalfHour::in_day(day, random.random_range(0..HALF_HOURS_PER_DAY));
+        let Dependency { image, bytes, .. } = &dependencies[random.random_range(0..dependencies.len())];
+        let start = HalfHour::in_day(day, random.random_range(0..HALF_HOURS_PER_DAY)).start().0;
         let counts = draw_pull(*bytes, random);
-        let TrafficCounts { pulls, hits, served_bytes, manifest_downloads, refused_pulls, .. } = counts;
-        let used = UseCounts { pulls, hits, bytes: served_bytes, last_pulled_at: half_hour.start() };
-        uses.entry((*registry, subject)).or_default().add(used);
-        let mut add = |series, name: &str, counts| {
-            let upstream = Some(subject.upstream);
-            let source = TrafficSource { half_hour, series, registry: *registry, upstream, subject: name.to_owned() };
-            traffic.entry(source).or_default().add(counts);
-        };
-        add(TrafficSeries::Totals, "", counts);
+        let Counts { pulls, hits, served_bytes, manifest_downloads, refused_pulls, .. } = counts;
+        let mut add = |row, counts| sums.entry(row).or_default().add(counts);
+        let served =
+            Counts { pulls, hits, served_bytes, tag_lookups: pulls, last_pulled_at: start, ..Counts::default() };
+        add(StatisticsRow { start: day.start().0, ..image.clone() }, served);
+        let StatisticsRow { registry, upstream, .. } = *image;
+        let row =
+            |series: Series| StatisticsRow { start, series: series.into(), registry, upstream, ..Default::default() };
+        add(row(Series::Totals), counts);
         if manifest_downloads > 0 {
-            add(
-                TrafficSeries::Accounts,
-                subject.principal.as_str(),
-                TrafficCounts { manifest_downloads, ..TrafficCounts::default() },
-            );
+            let downloads = Counts { manifest_downloads, ..Counts::default() };
+            add(StatisticsRow { account: image.account.clone(), ..row(Series::Accounts) }, downloads);
         }
         if refused_pulls > 0 {
-            add(TrafficSeries::Rules, "deny library/*:latest", counts);
+            add(StatisticsRow { rule: "deny library/*:latest".to_owned(), ..row(Series::Rules) }, counts);
         }
     }
-    let uses = uses.into_iter().map(|((registry, of), counts)| DailyUse { day, registry, of: of.clone(), counts });
-    let uses: Vec<_> = uses.collect();
-    let reports: Vec<_> = traffic.into_iter().map(|(source, counts)| TrafficReport { source, counts }).collect();
-    let uses = uses.chunks(BATCH).map(|batch| Command::RecordDailyUsage(batch.to_vec()));
-    uses.chain(reports.chunks(BATCH).map(|batch| Command::RecordTraffic(batch.to_vec()))).collect()
+    let rows: Vec<_> = sums.into_iter().map(|(row, counts)| StatisticsRow { counts: Some(counts), ..row }).collect();
+    rows.chunks(BATCH).map(|batch| Command::RecordStatistics(batch.to_vec())).collect()
 }
 
 /// The stories of one day.
 fn stories(day: Day, teams: &[Team], dependencies: &[Dependency]) -> Vec<Story> {
     let story = |number: usize| {
-        let Dependency { registry, subject, .. } = &dependencies[number * 7 % dependencies.len()];
+        let Dependency { registry, image, .. } = &dependencies[number * 7 % dependencies.len()];
         let mut story =
             Story::sample(&format!("{number:016x}"), day.start().after(Duration::from_millis(number as u64)));
         let steps = [
@@ -255,10 +244,10 @@ fn stories(day: Day, teams: &[Team], dependencies: &[Dependency]) -> Vec<Story> 
         Story {
             group: teams.iter().find(|team| team.registry == *registry).map(|team| GroupId(team.group)),
             registry: Some(*registry),
-            repository: Some(subject.repository.clone()),
-            reference: subject.tag.clone().map(Reference::Tag),
-            principal: format!("{} {number}", subject.principal),
-            account: subject.principal.to_string(),
+            repository: image.repository.parse().ok(),
+            reference: image.tag.parse().ok().map(Reference::Tag),
+            principal: format!("{} {number}", image.account),
+            account: image.account.clone(),
             ..story
         }
     };
@@ -275,7 +264,7 @@ async fn record(directory: &Path, first: Day, now: Timestamp) -> Result<Vec<Team
         teams.push(create_team(&*meta, number).await?);
     }
     let mut random = StdRng::seed_from_u64(1);
-    let dependencies = dependencies(&teams, &mut random)?;
+    let dependencies = dependencies(&teams, &mut random);
     for day in (first.0..=Day::of(now).0).map(Day) {
         for command in commands(day, &dependencies, &mut random) {
             meta.propose(command).await?;

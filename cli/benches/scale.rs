@@ -16,22 +16,21 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use roadstead_gateway::meta::GrpcMeta;
+use roadstead_base::metadata::GrpcMeta;
 use roadstead_loadtest::driver::process::{current_resident, peak_resident, reset_peak};
 use roadstead_loadtest::puller::Latencies;
 use roadstead_node::testing::fill::{self, ENTRIES_PER_IMAGE};
 use roadstead_node::{Components, Config, Node, grpc};
-use roadstead_proto::domain::command;
-use roadstead_proto::domain::command::Bootstrap;
-use roadstead_proto::domain::entry::{EntryRef, Touch};
-use roadstead_proto::domain::image::Reference;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::Registry;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::domain::upstream::UpstreamSettings;
-use roadstead_proto::meta::MetaStore;
-use roadstead_proto::rpc::{Dialer, Identity, IdentityPem, ProcessRole};
+use roadstead_proto::cache::entry::{EntryRef, Touch};
+use roadstead_proto::configuration::registry::{GroupId, RegionId, Registry};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::metadata::command::{self, Bootstrap};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::time::Timestamp;
+use roadstead_rpc::{Dialer, Identity, IdentityPem, ProcessRole};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -235,10 +234,12 @@ impl Load {
             let meta = self.meta.clone();
             let key = tag(number);
             async move {
-                let upstream = roadstead_proto::domain::registry::UpstreamId(1);
+                let upstream = roadstead_proto::configuration::registry::UpstreamId(1);
                 let entry = EntryRef { upstream, repository: key.repository, reference: Reference::Tag(key.tag) };
-                let touch = Touch { entry, group: None, downloads: 1, downloaded_at: Timestamp(1) };
-                meta.propose(command::Command::RecordUsage { region: None, touches: vec![touch] }).await.is_ok()
+                let touch = Touch { entry, group: GroupId(1), downloads: 1, downloaded_at: Timestamp(1) };
+                meta.propose(command::Command::RecordUsage { region: RegionId::default_region(), touches: vec![touch] })
+                    .await
+                    .is_ok()
             }
         });
         tokio::join!(reads, writes)

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
+use roadstead_client::{self, credential_helper};
 
-use crate::client::{credential_helper, terraform};
 use crate::settings::{Overrides, PullOptions, without_empty_variables};
-use crate::{client, cluster, gateway, healthcheck, node, serve, tls};
+use crate::{cluster, gateway, healthcheck, node, serve, tls};
 
 /// The requested command.
 #[derive(Debug)]
@@ -26,11 +26,11 @@ pub(crate) enum Request {
     /// Checks whether the process of this container is ready.
     Healthcheck,
     /// Calls the management API of a server.
-    Client(Box<client::Command>),
+    Client(Box<roadstead_client::Command>),
     /// Answers docker as its credential helper.
     CredentialHelper(credential_helper::Action),
     /// Installs the Terraform provider, or is that provider.
-    TerraformProvider(terraform::Command),
+    TerraformProvider(roadstead_terraform::Command),
     /// Prints a shell completion script.
     Completion(Shell),
 }
@@ -73,10 +73,10 @@ enum Command {
     #[command(long_about = tls::LONG_ABOUT)]
     Tls(tls::Flags),
     #[command(flatten)]
-    Client(Box<client::Command>),
+    Client(Box<roadstead_client::Command>),
     /// Install the provider for Terraform and OpenTofu
-    #[command(subcommand, long_about = terraform::LONG_ABOUT)]
-    TerraformProvider(terraform::Command),
+    #[command(subcommand, long_about = roadstead_terraform::LONG_ABOUT)]
+    TerraformProvider(roadstead_terraform::Command),
     /// Check whether the process of this container is ready
     #[command(long_about = healthcheck::LONG_ABOUT)]
     Healthcheck,
@@ -104,7 +104,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
     let program = arguments.first().and_then(|program| Path::new(program).file_name()?.to_str()).unwrap_or_default();
     if program == credential_helper::PROGRAM {
         arguments.insert(1, "credential-helper".into());
-    } else if program.starts_with(terraform::PROGRAM) {
+    } else if program.starts_with(roadstead_terraform::PROGRAM) {
         arguments.splice(1.., ["terraform-provider".into(), "serve".into()]);
     } else if omits_the_command(arguments.get(1)) {
         arguments.insert(arguments.len().min(1), "serve".into());

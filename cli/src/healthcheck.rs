@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use reqwest::Client;
+use roadstead_cli_common::exit::sentence;
 
-use crate::exit::sentence;
 use crate::startup::process::ProcessError;
 
 pub(crate) const LONG_ABOUT: &str = "\

@@ -1,4 +1,7 @@
 //! `/livez`: the process responds. `/readyz`: the gateway accepts traffic. `/metrics`: Prometheus metrics.
+//!
+//! Readiness does not depend on the metadata, the object store or an upstream. Otherwise all gateways would leave the load balancer
+//! at once when one of those fails, and nothing would be served at all.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,18 +14,16 @@ use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use roadstead_proto::clock::Clock as _;
-use roadstead_proto::rpc::Identity;
+use roadstead_base::http_server::{IncomingRequest, RequestHandler};
+use roadstead_base::telemetry::Telemetry;
+use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::cluster::leases::Session;
+use roadstead_rpc::Identity;
 use roadstead_storage::blob::BlobStore;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-
-use crate::clock_check::ClockCheck;
-use crate::lease::Session;
-use crate::server::{IncomingRequest, RequestHandler};
-use crate::telemetry::Telemetry;
 
 /// How long the result of a probe of the object store is used again. A probe writes an object, and `/readyz` needs no
 /// token.

@@ -14,34 +14,33 @@ use axum::response::Response;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
+use roadstead_access::authentication::credentials::Presented;
+use roadstead_access::authentication::error::AuthError;
+use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
+use roadstead_access::authentication::scope::Scopes;
+use roadstead_access::authentication::{AuthenticatedPrincipal, Authenticator, Principal};
+use roadstead_access::authorization;
+use roadstead_api::iso8601;
+use roadstead_base::config::AnonymousPull;
+use roadstead_base::http_server::request_body::{self, BodyError};
+use roadstead_base::http_server::{Authorized, IncomingRequest};
+use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_base::oci::pull_path::{ApiBase, RepositoryAddress};
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::principal::TokenHash;
-use roadstead_proto::domain::registry::RegistryId;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::story::{Cause, Step};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::TokenHash;
+use roadstead_proto::limits;
+use roadstead_proto::records::story::{Cause, Step};
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::Trace;
+use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
+use roadstead_records::statistics::UsageLog;
+use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 use serde::Serialize;
 use tracing::{info, warn};
-
-use crate::address::{ApiBase, RepositoryAddress};
-use crate::auth::error::AuthError;
-use crate::auth::jwt::{self, JwtGrant, Subject};
-use crate::auth::presented::Presented;
-use crate::auth::scope::Scopes;
-use crate::auth::{AuthenticatedPrincipal, Authenticator, Principal};
-use crate::body::{self, BodyError};
-use crate::buffers::{Buffer, BufferBudget, BufferOwner};
-use crate::config::AnonymousPull;
-use crate::iso8601;
-use crate::meta::configuration_watch::Snapshots;
-use crate::meta::snapshot::Snapshot;
-use crate::policy;
-use crate::refused_sign_ins::RefusedSignIns;
-use crate::server::{Authorized, IncomingRequest};
-use crate::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
-use crate::usage::UsageLog;
 
 pub struct TokenEndpoint {
     pub(crate) buffers: Arc<BufferBudget>,
@@ -116,7 +115,8 @@ impl TokenEndpoint {
         let mut story =
             RunningStory::new(&self.stories, Trace::unsampled(began, || trace_parent(&head)), of_story, &head);
         self.explain(&reason, &request, &mut story);
-        let response = story.respond(refusal(&reason, &id), "none");
+        let response = refusal(&reason, &id);
+        story.refuse(response.status());
         if matches!(reason, TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown)) {
             self.refused_sign_ins.add(client, &id).await;
         }
@@ -235,7 +235,7 @@ impl TokenEndpoint {
         anonymous_pull: bool,
     ) -> bool {
         let registry = address.registry.or(self.mirror_registry);
-        registry.is_some_and(|registry| policy::may_pull_from(snapshot, principal, registry, anonymous_pull))
+        registry.is_some_and(|registry| authorization::may_pull_from(snapshot, principal, registry, anonymous_pull))
     }
 }
 
@@ -257,7 +257,7 @@ fn scopes(head: &Parts, parameters: &[(Cow<'_, str>, Cow<'_, str>)]) -> Scopes {
 }
 
 async fn parse_form(head: &Parts, body: Body, buffer: Buffer) -> Result<TokenRequest, TokenRefusal> {
-    let form = body::read(body, buffer).await.map_err(TokenRefusal::Body)?;
+    let form = request_body::read(body, buffer).await.map_err(TokenRefusal::Body)?;
     let form: Vec<_> = url::form_urlencoded::parse(&form).collect();
     let field = |field: &str| form.iter().find(|(name, _)| name == field).map(|(_, value)| value.as_ref());
     if field("grant_type") != Some("password") {

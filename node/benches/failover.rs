@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use net::{Net, others};
 use roadstead_node::{LocalMeta, Timing};
-use roadstead_proto::domain::fleet::Registration;
-use roadstead_proto::domain::lease::GatewayId;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::meta::{Leases, MetaError};
+use roadstead_proto::cache::lease::GatewayId;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::fleet::Registration;
+use roadstead_proto::metadata::{Leases, MetaError};
 
 /// The documented time without writes when a leader is killed or stopped.
 const DOCUMENTED_OUTAGE: Duration = Duration::from_secs(2);

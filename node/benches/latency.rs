@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use roadstead_node::{Components, Config, LocalMeta, Node};
-use roadstead_proto::domain::fleet::Registration;
-use roadstead_proto::domain::lease::GatewayId;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::meta::{Leases, MetaStore};
+use roadstead_proto::cache::lease::GatewayId;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::fleet::Registration;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{Leases, MetaStore};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 

@@ -13,19 +13,17 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::network::NetSnapshot;
 use openraft::{RaftMetrics, RaftNetworkFactory, ServerState};
-use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::epoch::Revision;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::blocking::blocking;
-use crate::clock::ClusterClock;
+use crate::clock_skew::ClockSkew;
 use crate::config::{Components, Config, Formation};
 use crate::directory::Directory;
 use crate::error::{StartError, Stopped, raft_error};
-use crate::greeting::Greeter;
-use crate::group_name::GroupName;
-use crate::local::LocalMeta;
+use crate::local_metadata::LocalMeta;
 use crate::membership::{Leadership, MembershipChanges};
 use crate::raft::config::raft_config;
 use crate::raft::log::LogStore;
@@ -36,6 +34,8 @@ use crate::raft::slow_members::SlowMembers;
 use crate::raft::snapshot::{SnapshotFile, Snapshots};
 use crate::raft::writer::Writer;
 use crate::raft::{Group, LogId, Types};
+use crate::raft_group::announce_address::Greeter;
+use crate::raft_group::name::GroupName;
 use crate::sessions::Sessions;
 use crate::status::{Role, Status};
 use crate::store::disk::WaitPermit;
@@ -84,8 +84,8 @@ impl Node {
     pub fn start(config: Config, components: Components) -> BoxFuture<'static, Result<Self, StartError>> {
         let dialer = components.dialer.clone();
         let node_id = config.node_id;
-        Box::pin(Self::start_with(config, components, move |name, slow_members, clock| {
-            let peers = Peers::new(node_id, name, dialer, slow_members, clock);
+        Box::pin(Self::start_with(config, components, move |name, slow_members, skew| {
+            let peers = Peers::new(node_id, name, dialer, slow_members, skew);
             let watching_peers = peers.clone();
             (peers, Box::new(move |membership| watching_peers.watch_membership(membership)))
         }))
@@ -99,7 +99,7 @@ impl Node {
         connect: impl FnOnce(
             Arc<GroupName>,
             Arc<SlowMembers>,
-            Arc<ClusterClock>,
+            Arc<ClockSkew>,
         ) -> (N, Box<dyn FnOnce(MembershipWatch) + Send>),
     ) -> Result<Self, StartError>
     where
@@ -125,8 +125,8 @@ impl Node {
         let store = LogStore::new(Arc::clone(&log), writer.clone(), Arc::clone(&state));
         let name = Arc::new(GroupName::new(config.data_dir.clone(), &marker));
         let slow_members = Arc::default();
-        let clock = Arc::new(ClusterClock::new(config.node_id, components.clock));
-        let (network, watch_membership) = connect(Arc::clone(&name), Arc::clone(&slow_members), Arc::clone(&clock));
+        let skew = Arc::new(ClockSkew::new(config.node_id, Arc::clone(&components.clock)));
+        let (network, watch_membership) = connect(Arc::clone(&name), Arc::clone(&slow_members), Arc::clone(&skew));
         let group = Group::new(config.node_id, raft_config, network, store, machine).await.map_err(raft_error)?;
         watch_membership(group.server_metrics());
         let meta = Arc::new(LocalMeta {
@@ -136,7 +136,8 @@ impl Node {
             disk: Arc::clone(&disk),
             publisher,
             sessions: Sessions::default(),
-            clock,
+            clock: components.clock,
+            skew,
             quorum_timeout: config.timing.quorum_timeout,
         });
         let leadership =

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_proto::cache::lease::SESSION_TTL;
 use roadstead_proto::clock::{Clock, SystemClock};
-use roadstead_proto::domain::lease::SESSION_TTL;
-use roadstead_proto::rpc::Dialer;
+use roadstead_rpc::Dialer;
 
 use crate::store::file_access::{FileAccess, PlainFiles};
 

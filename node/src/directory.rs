@@ -44,6 +44,7 @@ impl Directory {
                 StartError::Storage { directory, source }
             }
         };
+        check_format(path)?;
         create_private(path).map_err(storage_error)?;
         let lock = marker::lock(path)
             .map_err(storage_error)?
@@ -79,6 +80,14 @@ impl Directory {
             lock,
         })
     }
+}
+
+/// Checks that this release can use the data directory of a member, without changing it. A missing directory passes.
+///
+/// # Errors
+/// Returns an error if the directory has another format, or if its marker cannot be read.
+pub fn check_format(path: &Path) -> Result<(), StartError> {
+    marker::read(path).map(drop).map_err(|source| StartError::Storage { directory: path.to_owned(), source })
 }
 
 /// Creates the directory with access for this user only: the metadata holds names, addresses and token hashes.

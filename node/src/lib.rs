@@ -1,36 +1,9 @@
 //! The raft metadata node: a member of one raft group that keeps Roadstead's metadata on disk and serves it in process.
 //!
-//! The state machine itself is pure and lives in `roadstead_proto::state`; this crate hosts it. It never sees a blob or a pull.
+//! The state machine itself is pure and lives in `roadstead_state`; this crate hosts it. It never sees a blob or a pull.
 //!
-//! | file | level | contents |
-//! |---|---|---|
-//! | `grpc` | 6 | [`grpc::serve`]: the member's services over a network, and who may call them |
-//! | `app` | 5 | [`Node`]: steps of start and shutdown, periodic jobs |
-//! | `membership` | 5 | found the group, add and remove members, transfer the leadership: conditions, time limits, error texts |
-//! | `greeting` | 5 | how a member learns that it was removed, and when its changed address is accepted |
-//! | `group_status` | 5 | the status of all members and gateways; how a member that does not respond is listed |
-//! | `restore` | 5 | founds a new group from a backup (a snapshot file) |
-//! | `directory` | 4 | whether a data directory may be used: new, another node's, incomplete; its access rights |
-//! | `local` | 3 | [`LocalMeta`]: reads, writes and leases on this member, also without a leader or a quorum |
-//! | `sessions` | 3 | when a gateway's session has expired; keep-alives in the leader's memory |
-//! | `group_name` | 3 | the name of the group; refuses messages for another node or group |
-//! | `raft` | 2 | the raft log, snapshots and their compaction, applying entries, calls to other members, settings passed to openraft |
-//! | `watch` | 1 | sends applied changes to gateways; how many are kept for those that reconnect |
-//! | `store` | 1 | files and tables on disk, fsync, a full disk, the lock of the data directory |
-//! | `blocking` | 1 | runs file operations outside the async threads |
-//! | `clock` | 0 | which time the leader uses if clocks differ, and which of them are reported as wrong |
-//! | `stop_reason` | 0 | why a member must stop although raft still runs |
-//! | `config` | 0 | defaults: heartbeat, election timeout, time limits, interval of checkpoints, when the log is compacted |
-//! | `error` | 0 | why a member does not start, with the error texts ("in use by another process") |
-//! | `status` | 0 | the fields of a member's status, and its possible roles |
-//! | `testing` | T | power cuts, full disks, clusters in one process, openraft's own suite (`test-util`) |
-//!
-//! What a command changes, and when it is refused, is decided in `roadstead_proto::state`. The lifetime of a session is set in
-//! `roadstead_proto::domain::lease`. Options of `roadstead node` are in `cli/src/node`, backups in `cli/src/cluster/backup.rs`.
-//!
-//! A file uses its own folder and lower levels. Only `raft`, `local`, `membership`, `greeting`, `group_status`,
-//! `grpc::raft` and `app` use openraft, and only `store` and `raft` use redb. [`FileAccess`] is the only public item that
-//! exposes redb, because it stands between redb and its files.
+//! What a command changes, and when it is refused, is decided in `roadstead_state`. The lifetime of a session is set in
+//! `roadstead_proto::cache::lease`. Options of `roadstead node` are in `cli/src/node`, backups in `cli/src/cluster/backup.rs`.
 //!
 //! # The path of a write
 //!
@@ -59,18 +32,16 @@
 
 mod app;
 mod blocking;
-mod clock;
+mod clock_skew;
 mod config;
 mod directory;
 mod error;
-mod greeting;
-mod group_name;
-mod group_status;
 pub mod grpc;
-mod local;
+mod local_metadata;
 mod membership;
 mod raft;
-mod restore;
+mod raft_group;
+pub mod restore;
 mod sessions;
 mod status;
 mod stop_reason;
@@ -81,8 +52,9 @@ mod watch;
 
 pub use app::Node;
 pub use config::{Compaction, Components, Config, Formation, Timing};
+pub use directory::check_format;
 pub use error::{StartError, Stopped};
-pub use local::LocalMeta;
+pub use local_metadata::LocalMeta;
 pub use membership::{MembershipChanges, MembershipError, NewMember};
 pub use restore::{RestoreError, restore};
 pub use status::{Role, Status};

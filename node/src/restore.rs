@@ -13,17 +13,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use openraft::BasicNode;
-use roadstead_proto::domain::row::Counters;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::state::table::Table;
+use roadstead_proto::metadata::row::Counters;
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
+use roadstead_state::table::Table;
 
 use crate::directory::create_private;
-use crate::group_name::new_name;
 use crate::raft::codec::StoredValue;
 use crate::raft::log_file::LogFile;
 use crate::raft::snapshot::{Reader, Snapshots};
 use crate::raft::{LogId, Membership, StoredMembership};
+use crate::raft_group::name::new_name;
 use crate::store::disk::Disk;
 use crate::store::files::{damaged, with_path};
 use crate::store::keys::LOG_FILE;

@@ -8,10 +8,10 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use roadstead_proto::domain::fleet::{Fleet, MergedSources, Report};
-use roadstead_proto::domain::lease::{SESSION_TTL, SessionId};
-use roadstead_proto::domain::row::Session;
-use roadstead_proto::domain::time::Monotonic;
+use roadstead_proto::cache::lease::{SESSION_TTL, SessionId};
+use roadstead_proto::metadata::fleet::{Fleet, MergedSources, Report};
+use roadstead_proto::metadata::row::Session;
+use roadstead_proto::time::Monotonic;
 
 /// The keep-alives of this member's term as leader. Empty while another member leads.
 #[derive(Debug, Default)]

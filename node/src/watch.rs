@@ -1,8 +1,11 @@
 //! Publishes applied changes to watchers.
+//!
+//! A member without a quorum sends nothing to watchers and accepts no new watch. A watch begins with the member's revision, which a
+//! gateway would take for an update. Gateways therefore find a member that has a quorum, or detect that they are cut off.
 
-use roadstead_proto::domain::epoch::Revision;
-use roadstead_proto::domain::outcome::Change;
-use roadstead_proto::meta::{ChangeFeed, MetaError, Watch};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::outcome::Change;
+use roadstead_proto::metadata::{ChangeFeed, MetaError, Watch};
 
 /// Number of changes kept for watchers that resume. A gateway that was disconnected for longer reloads the
 /// configuration, which is one read.

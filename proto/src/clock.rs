@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-use crate::domain::time::{Monotonic, Timestamp};
+use crate::time::{Monotonic, Timestamp};
 
 /// A source of the current time.
 pub trait Clock: Send + Sync + 'static {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::futures::TaskLocalFuture;
 
-use crate::domain::story::Step;
+use crate::records::story::Step;
 
 /// The header, and the key of gRPC metadata, with a [`TraceContext`].
 pub const TRACEPARENT: &str = "traceparent";

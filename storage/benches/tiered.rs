@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use opentelemetry::metrics::{MeterProvider as _, NoopMeterProvider};
-use roadstead_proto::domain::digest::Digest;
+use roadstead_proto::image::digest::Digest;
 use roadstead_storage::blob::{BlobStore, BodyStream, ListingScope, PutBody};
 use roadstead_storage::config::Config;
 use roadstead_storage::open;

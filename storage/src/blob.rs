@@ -9,13 +9,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use roadstead_proto::domain::digest::{Algorithm, Digest};
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::time::Timestamp;
 
 use crate::error::{BodyError, Operation, Rejection, StorageError};
-pub use crate::key::OWNER;
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
+
+/// The name of the object that identifies the cluster that the store belongs to.
+pub const OWNER: &str = "roadstead-owner";
 
 /// Most bytes in one item of a [`BlobStream`]. A consumer that is blocked on its socket holds one item, so memory use
 /// is this value times the number of connections.
@@ -46,7 +48,7 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// The first item is read before this returns, so that an error is known before any response header is sent. An
     /// empty range only checks that the object exists.
     ///
-    /// [`BlobLocation::size`]: roadstead_proto::domain::entry::BlobLocation::size
+    /// [`BlobLocation::size`]: roadstead_proto::cache::entry::BlobLocation::size
     async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError>;
 
     /// Like [`BlobStore::get`], but always from the slow tier: to find damage, and without effect on the content in memory.
@@ -65,15 +67,15 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// Returns `None` if the store is not a directory; then use [`BlobStore::put`].
     ///
     /// A key has one writer at a time: this waits for another put of it in this process.
-    async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
         let _ = key;
         Ok(None)
     }
 
-    /// Commits a staged body as an object, which is visible and durable after `Ok`. The caller must have verified the
+    /// Commits a temporary file as an object, which is visible and durable after `Ok`. The caller must have verified the
     /// written bytes against the digest, as for [`PutBody::verified`]. After an error nothing is stored.
-    async fn commit(&self, staged: Staged) -> Result<ObjectStat, StorageError> {
-        Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::NotStaged(*staged.key()) })
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+        Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::ForeignTempFile(*temp_file.key()) })
     }
 
     /// Removes the object. Returns `Ok` if it does not exist. Reads in progress may succeed or fail.

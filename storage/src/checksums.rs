@@ -8,10 +8,13 @@
 //!
 //! The stored form is the checksum of each block, followed by a tag: a hash, with a second key, of the object's digest, its
 //! size and those checksums. The tag binds each block to its object and its position.
+//!
+//! The digest cannot do this, because it needs the whole blob. Missing checksums are never an error: the blob is then read once,
+//! compared with its digest, and gets new ones.
 
 use bytes::Bytes;
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::limits::CHUNK_BYTES;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits::CHUNK_BYTES;
 
 /// Size of the unit that has a checksum.
 pub(crate) const BLOCK_BYTES: u64 = 256 * 1024;
@@ -196,7 +199,7 @@ mod tests {
 
     use super::*;
     use proptest::prelude::*;
-    use roadstead_proto::domain::digest::encode_hex;
+    use roadstead_proto::image::digest::encode_hex;
 
     fn keys() -> ChecksumKeys {
         ChecksumKeys::new(&[1; 32], &[])

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use object_store::path::Path;
 use object_store::signer::Url;
-use roadstead_proto::domain::limits::{BLOB_MEMORY_DEFAULT, CHUNK_BYTES, MIN_FREE_SPACE_DEFAULT};
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits::{BLOB_MEMORY_DEFAULT, CHUNK_BYTES, MIN_FREE_SPACE_DEFAULT};
 
 use crate::cloud::ca_file::CaFile;
 

@@ -8,8 +8,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use roadstead_proto::domain::digest::DigestMismatch;
-use roadstead_proto::domain::entry::ObjectKey;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::DigestMismatch;
 
 use crate::checksums::ChecksumsError;
 
@@ -169,9 +169,9 @@ pub enum Rejection {
         /// The object's size that the caller passed.
         size: u64,
     },
-    /// A staged body was passed to a store that does not support staging.
-    #[error("object {0} was not staged in this store")]
-    NotStaged(ObjectKey),
+    /// A temporary file was passed to a store that does not support temporary files.
+    #[error("the temporary file of object {0} does not belong to this store")]
+    ForeignTempFile(ObjectKey),
     /// The store itself refused: no permission, no space, or not supported.
     #[error("the store refused the request")]
     Refused(#[source] Cause),

@@ -15,16 +15,14 @@
 use std::fmt;
 
 use object_store::path::Path;
-use roadstead_proto::domain::daily::Day;
-use roadstead_proto::domain::digest::{Algorithm, Digest, decode_hex};
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::epoch::FencingToken;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
 
 use crate::blob::PutPart;
 
 pub(crate) const MARKER: &str = "roadstead-store";
-/// Names the cluster that the store belongs to.
-pub const OWNER: &str = "roadstead-owner";
 /// The object that every probe overwrites.
 pub(crate) const PROBE: &str = "roadstead-probe";
 /// The folder of the capability probes of all starts.
@@ -162,7 +160,7 @@ pub(crate) fn checksums_of(file: &str) -> Option<&str> {
 }
 
 /// Strips `#<digits>`, by which the local backend marks uncommitted files.
-pub(crate) fn staged_for(file: &str) -> Option<&str> {
+pub(crate) fn target_of_temp_file(file: &str) -> Option<&str> {
     let (name, number) = file.rsplit_once('#')?;
     (!number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
 }
@@ -219,11 +217,11 @@ mod tests {
     }
 
     #[test]
-    fn staging_names_are_recognised() {
-        assert_eq!(staged_for("abc.1#1"), Some("abc.1"));
-        assert_eq!(staged_for("abc.1#17"), Some("abc.1"));
+    fn names_of_temp_files_are_recognised() {
+        assert_eq!(target_of_temp_file("abc.1#1"), Some("abc.1"));
+        assert_eq!(target_of_temp_file("abc.1#17"), Some("abc.1"));
         for name in ["abc.1", "abc.1#", "abc.1#x", "abc#1.1"] {
-            assert_eq!(staged_for(name), None, "{name}");
+            assert_eq!(target_of_temp_file(name), None, "{name}");
         }
     }
 

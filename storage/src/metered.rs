@@ -13,15 +13,15 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, Stream};
 use opentelemetry::metrics::Meter;
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::{Span, SpanKind};
 use tokio::time::Instant;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::{Operation, StorageError};
 use crate::metrics::{Outcome, TierMetrics};
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// Counts the operations of `inner`, and adds a span for each to the trace of its request.
 #[derive(Debug)]
@@ -104,15 +104,15 @@ impl BlobStore for MeteredStore {
         result
     }
 
-    async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
-        self.inner.stage(key).await
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+        self.inner.create_temp_file(key).await
     }
 
     /// Counted as a put.
-    async fn commit(&self, staged: Staged) -> Result<ObjectStat, StorageError> {
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
         let mut running = self.begin(Operation::Put);
-        running.bytes = staged.len();
-        let result = self.inner.commit(staged).await;
+        running.bytes = temp_file.len();
+        let result = self.inner.commit(temp_file).await;
         running.record_duration();
         running.set_outcome(&result);
         result

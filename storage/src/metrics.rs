@@ -8,7 +8,7 @@ use opentelemetry::metrics::{Counter, Histogram, Meter};
 
 use crate::cloud::capabilities::{Capabilities, CapabilityAnswer};
 use crate::error::{Operation, StorageErrorKind};
-use crate::memory::{ChecksumMemory, ChunkMemory};
+use crate::memory_caches::{ChecksumMemory, ChunkMemory};
 use crate::read_budget::ReadBudget;
 
 const OPERATIONS: &str = "roadstead_storage_operations";
@@ -114,12 +114,17 @@ pub(crate) struct MemoryMetrics {
 }
 
 impl MemoryMetrics {
-    pub(crate) fn new(meter: &Meter, chunks: &ChunkMemory, [loads, holds, hands]: [&ReadBudget; 3]) -> Self {
+    pub(crate) fn new(
+        meter: &Meter,
+        chunks: &ChunkMemory,
+        [loads, reader_chunks, unsent_blocks]: [&ReadBudget; 3],
+    ) -> Self {
         observe_memory(meter, "chunks", {
             let chunks = chunks.clone();
             move || chunks.used()
         });
-        for (purpose, budget) in [("loads", loads), ("holds", holds), ("hands", hands)] {
+        for (purpose, budget) in [("loads", loads), ("reader_chunks", reader_chunks), ("unsent_blocks", unsent_blocks)]
+        {
             let budget = budget.clone();
             observe_memory(meter, purpose, move || budget.used());
         }

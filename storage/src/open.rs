@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! metered "store"        counts all calls, including memory hits
-//!   tiered               chunks in memory; loads each chunk once for all concurrent readers
+//!   memory tier          chunks in memory; loads each chunk once for all concurrent readers
 //!     verified           below memory, which puts bypass; above the object tier, whose commit waits for the digest check
 //!       metered "object" counts the calls that reach the store: the difference is what memory saved
 //!         object         parts, checksums, commit; verifies blocks when they are read
@@ -24,10 +24,10 @@ use crate::cloud::capabilities::{self, Capabilities, CapabilityAnswer, UnusableS
 use crate::cloud::client::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
 use crate::error::{StorageErrorKind, with_causes};
+use crate::memory_tier::{Memory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};
 use crate::object::{self, ObjectTier, Segments};
-use crate::tiered::{Memory, TieredStore};
 use crate::verified::VerifiedStore;
 
 /// How long a start waits for the checks of a bucket. They continue in the background.

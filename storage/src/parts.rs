@@ -42,7 +42,7 @@ pub fn part_at(smallest: u64, size: Option<u64>, at: u64) -> Range<u64> {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_proto::domain::limits::{BLOB_MAX_BYTES, UNSIZED_BLOB_MAX_BYTES};
+    use roadstead_proto::limits::{BLOB_MAX_BYTES, UNSIZED_BLOB_MAX_BYTES};
 
     use super::*;
 

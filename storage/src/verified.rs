@@ -1,6 +1,6 @@
 //! Hashes bodies while they stream. The inner `put` commits only if the digest matches.
 //!
-//! Only bodies that their producer does not verify are hashed here. A fill already hashes what it downloads for its
+//! Only bodies that their producer does not verify are hashed here. A download already hashes what it downloads for its
 //! clients. Hashing again would cost more than the rest of the put (SHA-256 runs at some 1.8 GB/s per core, BLAKE3 at
 //! 5 GB/s). The producer selects the kind of body by the constructor ([`PutBody::unchecked`] or
 //! [`PutBody::verified`]), so no setting can disable the check for all bodies.
@@ -12,13 +12,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use roadstead_proto::domain::digest::{Digest, Verifier};
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::{Digest, Verifier};
+use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, BodyStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::StorageError;
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// Refuses bodies that do not match the digest in their key.
 #[derive(Debug)]
@@ -54,12 +54,12 @@ impl BlobStore for VerifiedStore {
         self.inner.put(key, body.with_size(size)).await
     }
 
-    async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
-        self.inner.stage(key).await
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+        self.inner.create_temp_file(key).await
     }
 
-    async fn commit(&self, staged: Staged) -> Result<ObjectStat, StorageError> {
-        self.inner.commit(staged).await
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+        self.inner.commit(temp_file).await
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {

@@ -65,7 +65,7 @@ def start_internet(regions):
     start("upstream", loadtest, "upstream", "--listen", f"{UPSTREAM}:443", "--tls", WORK / "upstream", "--host-name", "registry-1.docker.io", *images)
     for bucket in STATE.all("aws_s3_bucket"):
         (WORK / "s3" / bucket["bucket"]).mkdir(parents=True)
-    start("s3", loadtest, "s3", "--listen", S3_SERVER, "--access-key", S3_CREDENTIALS.access_key, "--secret-key", S3_CREDENTIALS.secret_key, WORK / "s3")
+    start("s3", Path(loadtest).with_name("test-bucket"), "--listen", S3_SERVER, "--access-key", S3_CREDENTIALS.access_key, "--secret-key", S3_CREDENTIALS.secret_key, WORK / "s3")
     names = [HOSTNAME, *(f"*.{prefix}{region.name}.amazonaws.com" for region in regions for prefix in ("", "s3."))]
     request = ("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc")
     tls.mkdir()
@@ -122,7 +122,7 @@ def wait_until_recorded(region, image):
 
 
 def crossed_once(blobs):
-    sent = json.loads(run("curl", "-fsS", "--cacert", WORK / "upstream/ca.pem", "https://registry-1.docker.io/_stage/counters"))["bytes"]
+    sent = json.loads(run("curl", "-fsS", "--cacert", WORK / "upstream/ca.pem", "https://registry-1.docker.io/_control/counters"))["bytes"]
     equal(blobs, {digest: sent.get(digest) for digest in blobs})
 
 

@@ -101,15 +101,15 @@ def test_gateways_use_the_workload_identity_of_gke_and_aks(directory):
 
 
 @contextlib.contextmanager
-def server(directory, address, port, *arguments):
-    """Runs a server of roadstead-loadtest, and yields its URL."""
+def server(directory, address, port, program, *arguments):
+    """Runs a program that was built with roadstead-loadtest, and yields its URL."""
 
     def is_listening():
         with socket.socket() as probe:
             return probe.connect_ex((address, port)) == 0
 
-    command = [os.environ["ROADSTEAD_LOADTEST_BIN"], *arguments, "--listen", f"{address}:{port}"]
-    with open(directory / f"{arguments[0]}.log", "w") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
+    command = [os.path.join(os.path.dirname(os.environ["ROADSTEAD_LOADTEST_BIN"]), program), *arguments, "--listen", f"{address}:{port}"]
+    with open(directory / f"{program}.log", "w") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
         try:
             wait_until(is_listening, f"{arguments[0]} listens")
             yield f"http://{address}:{port}"
@@ -146,8 +146,8 @@ def test_two_releases_are_two_regions_of_one_cluster(directory):
         (directory / f"buckets/roadstead-{region}").mkdir(parents=True)
     with (
         clouds.Cloud(directory) as cloud,
-        server(directory, cloud.address, 9000, "s3", directory / "buckets", "--access-key", clouds.ACCESS_KEY, "--secret-key", clouds.SECRET_KEY) as s3,
-        server(directory, cloud.address, 5000, "upstream", "--image", "team/a:1=1:2MiB,1MiB", "--image", "team/b:1=2:2MiB,1MiB") as upstream,
+        server(directory, cloud.address, 9000, "test-bucket", directory / "buckets", "--access-key", clouds.ACCESS_KEY, "--secret-key", clouds.SECRET_KEY) as s3,
+        server(directory, cloud.address, 5000, "roadstead-loadtest", "upstream", "--image", "team/a:1=1:2MiB,1MiB", "--image", "team/b:1=2:2MiB,1MiB") as upstream,
         Cluster(directory / "eu", cloud.dns, clouds.irsa) as eu,
         Cluster(directory / "us", cloud.dns, clouds.pod_identity) as us,
     ):
@@ -213,6 +213,6 @@ def test_two_releases_are_two_regions_of_one_cluster(directory):
         in_us.wait_until_ready()
         pull(in_us, "team/a")
 
-        with urllib.request.urlopen(f"{upstream}/_stage/counters") as response:
+        with urllib.request.urlopen(f"{upstream}/_control/counters") as response:
             downloads = json.load(response)["requests"]["blob_get"]
         assert {name.split("@")[1]: count for name, count in downloads.items()} == dict.fromkeys(digests, 1), downloads

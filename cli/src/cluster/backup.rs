@@ -6,13 +6,13 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use roadstead_cli_common::exit::progress;
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::domain::text::shell_word;
-use roadstead_proto::wire::pb::admin::v1::SnapshotRequest;
+use roadstead_proto::text::shell_word;
+use roadstead_rpc::pb::admin::v1::SnapshotRequest;
 
 use super::call::{Admin, CallError};
 use super::flags::Restore;
-use crate::exit::progress;
 
 /// Time limit for the next bytes of the stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(60);

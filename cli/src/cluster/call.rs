@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use roadstead_proto::domain::text::shell_word;
-use roadstead_proto::meta::MetaError;
-use roadstead_proto::rpc::dial::DialError;
-use roadstead_proto::rpc::status::{from_status, was_sent};
-use roadstead_proto::rpc::{Dialer, Identity, ProcessRole};
-use roadstead_proto::wire::pb::admin::v1::admin_client::AdminClient;
-use roadstead_proto::wire::pb::admin::v1::{StatusRequest, StatusResponse};
+use roadstead_cli_common::text_forms::HostPort;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::text::shell_word;
+use roadstead_rpc::dial::DialError;
+use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
+use roadstead_rpc::pb::admin::v1::{StatusRequest, StatusResponse};
+use roadstead_rpc::status::{from_status, was_sent};
+use roadstead_rpc::{Dialer, Identity, ProcessRole};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
-
-use crate::written::HostPort;
 
 /// Timeout of calls that need no quorum. A node waits at most three seconds for the other nodes.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);

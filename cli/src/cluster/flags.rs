@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use roadstead_cli_common::text_forms::HostPort;
+
 use crate::settings::tls::ClusterTlsOptions;
-use crate::written::HostPort;
 
 /// Start of the long help text. Set where the command is listed, because the flattened structs would replace it here.
 pub(crate) const LONG_ABOUT: &str = "\

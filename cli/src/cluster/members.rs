@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use roadstead_proto::domain::text::shell_word;
-use roadstead_proto::wire::pb::admin::v1::{
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::HostPort;
+use roadstead_proto::text::shell_word;
+use roadstead_rpc::pb::admin::v1::{
     AddNodeRequest, InitRequest, NodeRole, RemoveNodeRequest, StatusResponse, TransferLeaderRequest,
 };
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::{Admin, CHANGE_TIMEOUT, CallError};
-use crate::exit::progress;
-use crate::written::HostPort;
 
 /// A new node may have to receive a full snapshot. The leader gives up before this timeout.
 const ADD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
@@ -57,7 +57,7 @@ pub(super) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: boo
         let poll = async {
             polls.tick().await;
             // Errors are ignored here: the next poll may succeed, and the call to add the node reports its own errors.
-            client.status(roadstead_proto::wire::pb::admin::v1::StatusRequest { local: false }).await
+            client.status(roadstead_rpc::pb::admin::v1::StatusRequest { local: false }).await
         };
         tokio::select! {
             added = &mut added => {
@@ -113,7 +113,7 @@ pub(super) async fn transfer(admin: &Admin, to: Option<u64>) -> Result<String, C
 
 #[cfg(test)]
 mod tests {
-    use roadstead_proto::wire::pb::admin::v1::NodeStatus;
+    use roadstead_rpc::pb::admin::v1::NodeStatus;
 
     use super::*;
 

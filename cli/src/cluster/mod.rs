@@ -1,13 +1,5 @@
 //! `roadstead cluster`: administration of a cluster over the service of its nodes.
 //!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `flags.rs` | commands, flags and help texts |
-//! | `call.rs` | timeouts of calls to a node, and the error text for each failure |
-//! | `members.rs` | init, add, remove and transfer: how long adding a node may take, and the progress that is shown |
-//! | `status.rs` | the columns of the status table, and its JSON; pure |
-//! | `backup.rs` | saves the metadata to a file, and restores it to a new directory |
-//!
 //! This file has the default address of the node. Whether a member may be added or removed is decided in `membership`
 //! of the node.
 //!
@@ -22,16 +14,16 @@ mod status;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::rpc::ProcessRole;
-
-use crate::exit::sentence;
-use crate::settings::tls::{ClusterTlsOptions, TlsError};
-use crate::startup::process::ProcessError;
-use crate::written::HostPort;
 use backup::BackupError;
 use call::{Admin, CallError};
 use flags::{Add, Command, NodeAccess, Restore};
+use roadstead_cli_common::exit::sentence;
+use roadstead_cli_common::text_forms::HostPort;
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_rpc::ProcessRole;
+
+use crate::settings::tls::{ClusterTlsOptions, TlsError};
+use crate::startup::process::ProcessError;
 pub(crate) use flags::{Flags, LONG_ABOUT};
 
 const NODE_VARIABLE: &str = "ROADSTEAD_NODE";
@@ -72,7 +64,7 @@ pub(crate) enum PlanError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClusterError {
     #[error(transparent)]
-    Output(#[from] crate::exit::OutputError),
+    Output(#[from] roadstead_cli_common::exit::OutputError),
     #[error(transparent)]
     Process(#[from] ProcessError),
     #[error(transparent)]
@@ -121,7 +113,7 @@ pub(crate) fn run(plan: Plan) -> Result<(), ClusterError> {
         Plan::Call(admin, request) => runtime.block_on(perform(&admin, request))?,
         Plan::Restore(restore) => backup::restore(&restore)?,
     };
-    Ok(crate::exit::print(&output)?)
+    Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
 async fn perform(admin: &Admin, request: Request) -> Result<String, ClusterError> {

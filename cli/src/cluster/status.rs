@@ -3,17 +3,16 @@
 use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
-use roadstead_gateway::expiry::days_until;
-use roadstead_proto::domain::time::{Timestamp, WrongClock};
-use roadstead_proto::wire::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
-use roadstead_proto::wire::pb::meta::v1::FleetMember;
+use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
+use roadstead_proto::pb::meta::v1::FleetMember;
+use roadstead_proto::time::{Timestamp, WrongClock};
+use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 use serde_json::{Value, json};
-
-use crate::written::{UNKNOWN, aligned, shown};
 
 const NODES: [&str; 10] =
     ["NODE", "ADDRESS", "ROLE", "VOTER", "APPLIED", "LAG", "LOG", "STATE", "CERTIFICATE", "VERSION"];
-const GATEWAYS: [&str; 8] = ["GATEWAY", "REGION", "ADDRESS", "VERSION", "FILLS", "REQUESTS", "CERTIFICATE", "HEARD"];
+const GATEWAYS: [&str; 8] =
+    ["GATEWAY", "REGION", "ADDRESS", "VERSION", "DOWNLOADS", "REQUESTS", "CERTIFICATE", "HEARD"];
 
 /// The status for people.
 pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
@@ -40,14 +39,22 @@ pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
         }
     }
     for clock in wrong_clocks(status) {
-        let _ = writeln!(text, "\nWarning: {}. Check its time synchronisation (NTP).", shown(&clock.to_string()));
+        let _ = writeln!(
+            text,
+            "\nWarning: {}. Check the time synchronisation (NTP) of both machines.",
+            shown(&clock.to_string())
+        );
     }
     text
 }
 
 fn wrong_clocks(status: &StatusResponse) -> impl Iterator<Item = WrongClock> {
     let clocks = status.fleet.iter().flat_map(|fleet| &fleet.wrong_clocks);
-    clocks.map(|clock| WrongClock { owner: clock.owner.clone(), ahead_ms: clock.ahead_ms })
+    clocks.map(|clock| WrongClock {
+        owner: clock.owner.clone(),
+        compared_with: clock.compared_with.clone(),
+        ahead_ms: clock.ahead_ms,
+    })
 }
 
 /// The highest log index of any node.
@@ -98,7 +105,7 @@ fn gateway_line(gateway: &FleetMember, now: Timestamp) -> Vec<String> {
         shown(&gateway.region),
         shown(&gateway.address),
         shown(&gateway.version),
-        number(report.map(|report| report.fills)),
+        number(report.map(|report| report.downloads)),
         number(report.map(|report| report.requests)),
         certificate(report.and_then(|report| report.certificate_expires_at), now),
         format!("{} ago{draining}", seconds(gateway.last_report_ago_ms)),
@@ -107,7 +114,7 @@ fn gateway_line(gateway: &FleetMember, now: Timestamp) -> Vec<String> {
 
 /// How long a certificate is valid.
 fn certificate(expires_at: Option<u64>, now: Timestamp) -> String {
-    match expires_at.map(|at| days_until(Timestamp(at), now)) {
+    match expires_at.map(|at| now.days_until(Timestamp(at))) {
         Some(days) if days < 0 => "expired".to_owned(),
         Some(days) => format!("{days} days"),
         None => UNKNOWN.to_owned(),
@@ -166,7 +173,7 @@ pub(super) fn json(status: &StatusResponse) -> String {
                 "address": text(&gateway.address),
                 "version": text(&gateway.version),
                 "draining": report.map(|report| report.draining),
-                "fills": report.map(|report| report.fills),
+                "downloads": report.map(|report| report.downloads),
                 "requests": report.map(|report| report.requests),
                 "certificate_expires_at": report.and_then(|report| report.certificate_expires_at).map(rfc3339),
                 "last_report_ago_ms": gateway.last_report_ago_ms,
@@ -174,7 +181,8 @@ pub(super) fn json(status: &StatusResponse) -> String {
         });
         gateways.collect::<Vec<Value>>()
     });
-    let wrong_clocks = wrong_clocks(status).map(|clock| json!({ "owner": clock.owner, "ahead_ms": clock.ahead_ms }));
+    let wrong_clocks = wrong_clocks(status)
+        .map(|clock| json!({ "owner": clock.owner, "compared_with": clock.compared_with, "ahead_ms": clock.ahead_ms }));
     let cluster = json!({
         "cluster": text(&status.cluster),
         "leader": (status.leader != 0).then_some(status.leader),

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use roadstead_proto::wire::pb::meta::v1::{Fleet, Report};
+use roadstead_proto::pb::meta::v1::{Fleet, Report};
 
 use super::*;
 
@@ -44,7 +44,12 @@ fn cluster() -> StatusResponse {
         region: "default".to_owned(),
         address: "10.0.1.1:7100".to_owned(),
         version: "0.1.0".to_owned(),
-        report: Some(Report { fills: 2, requests: 31, certificate_expires_at: Some(NOW.0 - 1), ..Report::default() }),
+        report: Some(Report {
+            downloads: 2,
+            requests: 31,
+            certificate_expires_at: Some(NOW.0 - 1),
+            ..Report::default()
+        }),
         last_report_ago_ms: 460,
         ..FleetMember::default()
     };
@@ -71,9 +76,9 @@ NODE  ADDRESS              ROLE       VOTER  APPLIED  LAG  LOG      STATE  CERTI
 
 Node 3: connection refused
 
-GATEWAY  REGION   ADDRESS        VERSION  FILLS  REQUESTS  CERTIFICATE  HEARD
-gw-a     default  10.0.1.1:7100  0.1.0    2      31        expired      0.4 s ago
-gw-b     default  10.0.1.1:7100  0.1.0    -      -         -            2.0 s ago
+GATEWAY  REGION   ADDRESS        VERSION  DOWNLOADS  REQUESTS  CERTIFICATE  HEARD
+gw-a     default  10.0.1.1:7100  0.1.0    2          31        expired      0.4 s ago
+gw-b     default  10.0.1.1:7100  0.1.0    -          -         -            2.0 s ago
 ";
     assert_eq!(table(&cluster(), NOW), expected);
 }
@@ -100,7 +105,7 @@ fn json_uses_null_for_missing_values() {
     assert_eq!((&json["leader"], &json["term"]), (&1.into(), &4.into()));
     assert_eq!((&json["nodes"][1]["role"], &json["nodes"][1]["lag"]), (&"learner".into(), &34.into()));
     assert_eq!(json["nodes"][2]["error"], "connection refused");
-    assert_eq!((&json["gateways"][0]["fills"], &json["gateways"][1]["fills"]), (&2.into(), &Value::Null));
+    assert_eq!((&json["gateways"][0]["downloads"], &json["gateways"][1]["downloads"]), (&2.into(), &Value::Null));
 }
 
 proptest! {

@@ -3,12 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use roadstead_proto::domain::digest::encode_hex;
-use roadstead_proto::domain::principal::TOKEN_PREFIX;
-use roadstead_proto::domain::secret::Secret;
-
-use super::private_file;
-use crate::settings::is_token;
+use roadstead_cli_common::own_secrets::is_token;
+use roadstead_cli_common::private_file;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::TOKEN_PREFIX;
+use roadstead_proto::image::digest::encode_hex;
 
 #[derive(Debug)]
 pub(crate) struct AdminToken {

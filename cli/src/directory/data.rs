@@ -1,21 +1,19 @@
 //! The data directory: its layout, and the lock that reserves it for one process.
 
-use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use roadstead_proto::domain::digest::encode_hex;
-use roadstead_proto::domain::lease::GatewayId;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::text::shell_word;
-use rustix::process::geteuid;
+use roadstead_cli_common::private_file;
+use roadstead_cli_common::private_folder::{LOCK, close, create_private, is_open};
+use roadstead_proto::cache::lease::GatewayId;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::digest::encode_hex;
+use roadstead_proto::text::shell_word;
 use tracing::warn;
 
-use super::private_file;
-
-/// The file whose lock reserves the directory.
-const LOCK: &str = "lock";
+const NODE: &str = "node";
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
@@ -37,6 +35,8 @@ pub(crate) enum DirectoryError {
     /// A path in the directory could not be created, read or written.
     #[error("cannot access {} in the data directory: {source}; check that this user has write permission", path.display())]
     Io { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Format(#[from] roadstead_node::StartError),
     /// The file does not contain a valid gateway id.
     #[error("{} does not contain a valid gateway id; remove it, and the next start generates a new id", path.display())]
     GatewayId { path: PathBuf },
@@ -52,6 +52,7 @@ impl Directory {
         if path.exists() && !path.is_dir() {
             return Err(DirectoryError::NotADirectory { path: path.to_owned() });
         }
+        roadstead_node::check_format(&path.join(NODE))?;
         prepare(path).map_err(failed(path))?;
         // Messages show the absolute path, because operators may not know the working directory of a service.
         let path = path.canonicalize().map_err(failed(path))?;
@@ -84,7 +85,7 @@ impl Directory {
 
     /// Folder of the node: raft log and state.
     pub(crate) fn node(&self) -> PathBuf {
-        self.path.join("node")
+        self.path.join(NODE)
     }
 
     /// Folder for blobs.
@@ -128,11 +129,6 @@ impl Directory {
     }
 }
 
-/// Creates a folder that only this user can access. An existing one keeps its mode.
-pub(crate) fn create_private(path: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
 /// Creates the directory of a server or an authority, or closes an empty one to other users. One with files may be shared on
 /// purpose: it keeps its mode, and the log says what to do.
 pub(crate) fn prepare(path: &Path) -> io::Result<()> {
@@ -150,23 +146,6 @@ pub(crate) fn prepare(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Closes a folder of this user to other users.
-pub(crate) fn close(path: &Path) -> io::Result<()> {
-    if is_open(path)? { fs::set_permissions(path, Permissions::from_mode(0o700)) } else { Ok(()) }
-}
-
-/// Whether other users have access to a folder of this user. A folder of another user is a volume, whose owner decides; the
-/// files in it are private all the same.
-fn is_open(path: &Path) -> io::Result<bool> {
-    let metadata = fs::metadata(path)?;
-    Ok(metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 != 0)
-}
-
-/// Whether a process uses the data directory.
-pub(crate) fn is_in_use(path: &Path) -> bool {
-    File::open(path.join(LOCK)).is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
-}
-
 /// Takes the lock; `None` if another process holds it.
 fn lock(path: &Path) -> io::Result<Option<File>> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
@@ -179,6 +158,7 @@ fn lock(path: &Path) -> io::Result<Option<File>> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

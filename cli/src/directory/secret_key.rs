@@ -3,11 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use roadstead_gateway::seal::{Keyring, Purpose, SealError};
-use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_base::secrets::encryption::{Keyring, Purpose, SealError};
+use roadstead_cli_common::private_file;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::secret::Secret;
 
-use super::private_file;
 use crate::settings::SECRET_KEY_VARIABLE;
 
 #[derive(Debug)]

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use roadstead_gateway::seal::Keyring;
-use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::meta::{MetaError, MetaStore};
+use roadstead_base::secrets::encryption::Keyring;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

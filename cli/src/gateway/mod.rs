@@ -1,13 +1,5 @@
 //! `roadstead gateway`: one of several gateways over a group of nodes, with blobs in a shared bucket.
 //!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `help.rs` | help texts |
-//! | `settings.rs` | defaults of this role; why settings for nodes, peers, region, storage or TLS are refused |
-//! | `secrets.rs` | reads the secret key and the admin token that all gateways share; never generates them |
-//! | `cluster.rs` | waits for the nodes, starts without a quorum if one node answers, stores the first configuration |
-//! | `start.rs` | the order in which components start, and what the probes answer until then |
-//!
 //! The flags and their defaults are in `settings/cluster_options.rs` and `settings/options.rs`.
 
 mod cluster;
@@ -20,8 +12,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write as _};
 
-use roadstead_gateway::upstream::ReqwestExchange;
-use roadstead_gateway::upstream::transport::TransportError;
+use roadstead_upstream::ReqwestExchange;
+use roadstead_upstream::transport::reqwest_exchange::TransportError;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::Overrides;

@@ -3,11 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use roadstead_gateway::seal::{Keyring, SealError};
-use roadstead_proto::domain::secret::Secret;
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_cli_common::own_secrets::is_token;
+use roadstead_cli_common::private_file;
+use roadstead_proto::configuration::secret::Secret;
 
-use crate::directory::{AdminTokenError, AdminTokenSource, private_file};
-use crate::settings::{SECRET_KEY_VARIABLE, is_token};
+use crate::directory::{AdminTokenError, AdminTokenSource};
+use crate::settings::SECRET_KEY_VARIABLE;
 
 #[derive(Debug)]
 pub(crate) struct SharedKey {

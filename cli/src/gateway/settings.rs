@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use roadstead_proto::domain::lease::GatewayId;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::rpc::{Identity, ProcessRole};
+use roadstead_cli_common::text_forms::{DurationText, HostPort};
+use roadstead_proto::cache::lease::GatewayId;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_rpc::{Identity, ProcessRole};
 use serde::Deserialize;
 
 use crate::settings::cluster_options::ClusterOptions;
 use crate::settings::tls::{ClusterTlsOptions, TlsError};
 use crate::settings::{self, FileError, PullOptions, RoleDefaults, Settings, SettingsError, Variable};
-use crate::written::{DurationText, HostPort};
 
 const DEFAULTS: RoleDefaults = RoleDefaults {
     data_dir: "./roadstead-gateway",

@@ -7,15 +7,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_gateway::load::Load;
-use roadstead_gateway::meta::GrpcMeta;
-use roadstead_gateway::server::{self, ListenerTransport, ServerCertificate};
-use roadstead_gateway::telemetry::{Telemetry, TelemetryError};
+use roadstead_base::http_server::{self, ListenerTransport, ServerCertificate};
+use roadstead_base::metadata::GrpcMeta;
+use roadstead_base::metrics::load::Load;
+use roadstead_base::telemetry::{Telemetry, TelemetryError};
+use roadstead_cli_common::text_forms::HostPort;
 use roadstead_gateway::{Components, Gateway};
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::rpc::{Dialer, ProcessRole};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_rpc::{Dialer, ProcessRole};
 use roadstead_ui::WebInterface;
+use roadstead_upstream::{ReplaceableExchange, ReqwestExchange};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::{self, JoinCredentials, JoinError};
@@ -27,13 +29,10 @@ use crate::settings::cluster_options::ClusterOptions;
 use crate::startup::banner::Banner;
 use crate::startup::certificates::Certificates;
 use crate::startup::configure::Configured;
-use crate::startup::first_start;
+use crate::startup::gateway_config::{self, BlobsError};
 use crate::startup::listen::{self, ListenError, Listeners};
-use crate::startup::plane::{self, BlobsError};
 use crate::startup::probes::{SharedListener, StartingProbes};
-use crate::startup::process_metrics;
-use crate::written::HostPort;
-use roadstead_gateway::upstream::{ReplaceableExchange, ReqwestExchange};
+use crate::startup::{first_start, process_metrics};
 
 /// Everything that is validated before the start.
 #[derive(Debug)]
@@ -96,9 +95,9 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         .with_cluster(&cluster.tls, ProcessRole::Gateway, cluster.identity.as_ref())
         .with_pulls(&settings, &exchange, &identities)
         .watch(telemetry.expiries(), stop.clone());
-    let checksum_keys = plane::checksum_keys(&key.keyring);
-    let storage = plane::blobs(&settings, blobs.clone(), &checksum_keys, &telemetry.meter()).await?;
-    let regions = plane::regions(&settings, &cluster.region, &checksum_keys, &telemetry.meter())?;
+    let checksum_keys = gateway_config::checksum_keys(&key.keyring);
+    let storage = gateway_config::blobs(&settings, blobs.clone(), &checksum_keys, &telemetry.meter()).await?;
+    let regions = gateway_config::regions(&settings, &cluster.region, &checksum_keys, &telemetry.meter())?;
 
     let dialer = Dialer::new(cluster.identity.clone());
     let nodes = cluster.options.nodes.iter().map(ToString::to_string).collect();
@@ -126,7 +125,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     banner.public_url.clone_from(&settings.public_url);
     banner.has_tls = settings.certificate.is_some();
     banner.warnings.extend(warning);
-    let of_gateway = plane::GatewayDirectories {
+    let of_gateway = gateway_config::GatewayDirectories {
         gateway: gateway_id,
         region: cluster.region.clone(),
         peer_address: Some(peer_address.to_string()),
@@ -150,7 +149,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         dialer,
         certificate: settings.certificate.clone(),
     };
-    let gateway = Gateway::start(plane::config(&settings, of_gateway), components)
+    let gateway = Gateway::start(gateway_config::config(&settings, of_gateway), components)
         .await?
         .with_peers(peers)
         .with_web_interface(WebInterface::new);
@@ -197,7 +196,14 @@ impl StartingListeners {
         let serve = |listener: SharedListener| {
             let transport = ListenerTransport::of(certificate.cloned());
             let load = Load::default();
-            tokio::spawn(server::serve(Box::new(listener), transport, Arc::new(WHY), load, stop.clone(), LAST_QUESTION))
+            tokio::spawn(http_server::serve(
+                Box::new(listener),
+                transport,
+                Arc::new(WHY),
+                load,
+                stop.clone(),
+                LAST_QUESTION,
+            ))
         };
         Self { servers: listeners.into_iter().map(serve).collect(), stop }
     }

@@ -4,10 +4,10 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use roadstead_proto::domain::text::shell_word;
+use roadstead_cli_common::text_forms::HostPort;
+use roadstead_proto::text::shell_word;
 
 use crate::startup::banner::reachable;
-use crate::written::HostPort;
 
 #[derive(Debug)]
 pub(crate) struct Banner {

@@ -1,11 +1,4 @@
 //! `roadstead node`: a member of the raft group that stores the metadata.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `help.rs` | help texts |
-//! | `settings.rs` | flags, variables, file keys and defaults of a node, and why settings are refused |
-//! | `probes.rs` | `/livez`, `/readyz` and `/metrics`: when a node is ready, and its metrics |
-//! | `banner.rs` | the text that a start prints; pure |
 
 mod banner;
 mod help;
@@ -16,11 +9,12 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_gateway::load::Load;
-use roadstead_gateway::server::{self, ListenerTransport};
-use roadstead_gateway::telemetry::{Telemetry, TelemetryError};
+use banner::Banner;
+use roadstead_base::http_server::{self, ListenerTransport};
+use roadstead_base::metrics::load::Load;
+use roadstead_base::telemetry::{Telemetry, TelemetryError};
 use roadstead_node::{Compaction, Components, Config, Formation, Node, StartError, Timing, grpc};
-use roadstead_proto::rpc::{Dialer, ProcessRole};
+use roadstead_rpc::{Dialer, ProcessRole};
 use tokio_util::sync::CancellationToken;
 
 use crate::directory;
@@ -29,7 +23,6 @@ use crate::startup::certificates::Certificates;
 use crate::startup::listen::{self, ListenError};
 use crate::startup::process::{self, ProcessError};
 use crate::startup::process_metrics;
-use banner::Banner;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 use probes::Probes;
 pub(crate) use settings::{NodeOptions, Settings, SettingsError};
@@ -94,7 +87,7 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), No
         .with_server(&options.server_tls(), certificate.as_ref())
         .watch(telemetry.expiries(), admin_stop.clone());
     let probes = Probes::new(Arc::clone(&node), telemetry);
-    let admin = tokio::spawn(server::serve(
+    let admin = tokio::spawn(http_server::serve(
         Box::new(admin),
         ListenerTransport::of(certificate),
         Arc::new(probes.clone()),

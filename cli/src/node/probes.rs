@@ -10,8 +10,8 @@ use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
 use opentelemetry::metrics::{Gauge, Meter};
-use roadstead_gateway::server::{IncomingRequest, RequestHandler};
-use roadstead_gateway::telemetry::Telemetry;
+use roadstead_base::http_server::{IncomingRequest, RequestHandler};
+use roadstead_base::telemetry::Telemetry;
 use roadstead_node::{Node, Role, Status};
 
 use crate::startup::probes::{alive, plain};

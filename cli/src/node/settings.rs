@@ -5,14 +5,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::ArgAction;
-use roadstead_gateway::server::ServerCertificate;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::rpc::{Identity, ProcessRole};
+use roadstead_base::http_server::ServerCertificate;
+use roadstead_cli_common::text_forms::{HostPort, listen_address};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_rpc::{Identity, ProcessRole};
 use serde::{Deserialize, Serialize};
 
+use crate::settings::log_format::LogFormat;
 use crate::settings::tls::{ClusterTlsOptions, ServerTlsFiles, TlsError};
 use crate::settings::{FileError, MetricsTokenError, metrics_token, write_options};
-use crate::written::{HostPort, LogFormat, listen_address};
 
 // Flags, variables and keys of the configuration file. `deploy/config/node.toml` shows every key.
 //

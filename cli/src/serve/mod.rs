@@ -1,11 +1,5 @@
 //! `roadstead serve`: gateway, one-member node and local directory in one process.
 //!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `help.rs` | help texts |
-//! | `sign_in_link.rs` | whether a start prints the link that signs the operator in |
-//! | `start.rs` | the order in which node, directory and gateway start |
-//!
 //! This file has the default data directory. All other settings, the data directory and the steps of a start are
 //! shared with the other roles: see `settings/`, `directory/`, `startup/`.
 
@@ -18,14 +12,14 @@ use std::fmt;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use roadstead_gateway::upstream::ReqwestExchange;
-use roadstead_gateway::upstream::transport::TransportError;
+use roadstead_cli_common::text_forms::DurationText;
+use roadstead_upstream::ReqwestExchange;
+use roadstead_upstream::transport::reqwest_exchange::TransportError;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::{self, Overrides, PullOptions, RoleDefaults, SettingsError};
 use crate::startup::listen::{ListenError, Listeners};
 use crate::startup::process::{self, ProcessError};
-use crate::written::DurationText;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 pub(crate) use start::Plan;
 use start::{StartError, Started};

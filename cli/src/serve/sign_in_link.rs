@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 
-use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::secret::Secret;
 use roadstead_ui::SignInLink;
 
 use crate::settings::Settings;

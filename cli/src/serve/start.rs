@@ -5,30 +5,30 @@
 
 use std::sync::Arc;
 
-use roadstead_gateway::telemetry::{Telemetry, TelemetryError};
-use roadstead_gateway::upstream::{ReplaceableExchange, ReqwestExchange};
+use roadstead_base::telemetry::{Telemetry, TelemetryError};
 use roadstead_gateway::{Components, Gateway};
 use roadstead_node::Node;
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::meta::MetaStore;
-use roadstead_proto::rpc::Dialer;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_rpc::Dialer;
 use roadstead_ui::{SignInLink, WebInterface};
+use roadstead_upstream::{ReplaceableExchange, ReqwestExchange};
 use tokio_util::sync::CancellationToken;
 
 use super::sign_in_link;
-use crate::directory::{AdminToken, AdminTokenError, Directory, DirectoryError, SecretKey, SecretKeyError};
-use crate::directory::{admin_token, secret_key};
+use crate::directory::{
+    AdminToken, AdminTokenError, Directory, DirectoryError, SecretKey, SecretKeyError, admin_token, secret_key,
+};
 use crate::settings::Settings;
 use crate::startup::banner::Banner;
 use crate::startup::certificates::Certificates;
 use crate::startup::configure::{self, ConfigureError, Configured};
-use crate::startup::first_start;
+use crate::startup::gateway_config::{self, BlobsError, GatewayDirectories};
 use crate::startup::listen::Listeners;
-use crate::startup::plane::{self, BlobsError, GatewayDirectories};
-use crate::startup::process_metrics;
+use crate::startup::{first_start, process_metrics};
 
 /// Everything that is validated before the start.
 #[derive(Debug)]
@@ -91,9 +91,9 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let stored = meta.configuration(Consistency::Linearizable).await;
     let stored = stored.map_err(|error| explained(StartError::Configure(error.into())))?;
     let key = secret_key::obtain(&directory.secret_key(), settings.secret_key.as_ref(), &stored)?;
-    let checksum_keys = plane::checksum_keys(&key.keyring);
+    let checksum_keys = gateway_config::checksum_keys(&key.keyring);
     // Opened before the first configuration is stored, because the start ends here if there is no such bucket.
-    let storage = plane::blobs(&settings, directory.blobs(), &checksum_keys, &meter).await?;
+    let storage = gateway_config::blobs(&settings, directory.blobs(), &checksum_keys, &meter).await?;
     let Secured { configuration, token, warnings } =
         secure(&*meta, &stored, &key, &settings, &directory).await.map_err(explained)?;
     let anonymous_pull = settings.anonymous_pull_at(listeners.pulls_at);
@@ -106,7 +106,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         spool_dir: directory.spool(),
         audit_dir: directory.audit(),
     };
-    let regions = plane::regions(&settings, &directories.region, &checksum_keys, &meter)?;
+    let regions = gateway_config::regions(&settings, &directories.region, &checksum_keys, &meter)?;
     let of_registry = Banner::of(first_start::first_registry(&configuration));
     let link = sign_in_link::create(&stored, &settings, listeners.pulls_at, &token.token);
     let banner = Banner {
@@ -136,7 +136,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         dialer: Dialer::new(None),
         certificate: settings.certificate.clone(),
     };
-    let gateway = Gateway::start(plane::config(&settings, directories), components).await?;
+    let gateway = Gateway::start(gateway_config::config(&settings, directories), components).await?;
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
     Ok(Started { node, gateway, banner, directory })
 }

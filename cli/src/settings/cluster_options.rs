@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::ArgAction;
+use roadstead_cli_common::text_forms::{HostPort, listen_address};
 use serde::{Deserialize, Serialize};
-
-use crate::written::{HostPort, listen_address};
 
 // `[cluster]` in the configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]

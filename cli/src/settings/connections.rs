@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use roadstead_gateway::upstream::connection::{
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_upstream::transport::connection_settings::{
     Certificates, ClientIdentity, ConnectionHost, ConnectionHostError, ConnectionSettings, HttpVersion,
     OriginConnection, PemError,
 };
-use roadstead_proto::domain::registry::GroupId;
 use serde::{Deserialize, Serialize};
 
 /// The group that the first start creates.

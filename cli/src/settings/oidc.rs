@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use roadstead_gateway::config::OidcClient;
-use roadstead_proto::domain::identity::WebUrlError;
+use roadstead_base::config::OidcClient;
+use roadstead_proto::configuration::identity_provider::WebUrlError;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 

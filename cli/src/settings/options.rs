@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use roadstead_gateway::config::Limits;
-use roadstead_proto::domain::limits;
+use roadstead_base::config::Limits;
+use roadstead_cli_common::text_forms::{DurationText, Network, ProtectedImages, SizeText, listen_address};
+use roadstead_cli_common::upstream_table::UpstreamTable;
+use roadstead_proto::limits;
 use serde::{Deserialize, Serialize};
 
 use super::cluster_options::ClusterOptions;
@@ -13,8 +15,7 @@ use super::connections::ConnectionTable;
 use super::oidc::OidcOptions;
 use super::storage_options::{StorageOptions, is_default};
 use super::tls::{ClusterTlsOptions, ServerTlsFiles};
-use crate::upstream_table::UpstreamTable;
-use crate::written::{DurationText, LogFormat, Network, ProtectedImages, SizeText, listen_address};
+use crate::settings::log_format::LogFormat;
 
 // Flags, variables and keys of the configuration file. `deploy/config/serve.toml` and `gateway.toml` show every key.
 //

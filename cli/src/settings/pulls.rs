@@ -7,30 +7,32 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use roadstead_gateway::config::{AnonymousPull, OidcClient};
-use roadstead_gateway::seal::{Keyring, SealError};
-use roadstead_gateway::secret_parts::has_secret;
-use roadstead_gateway::server::ServerCertificate;
-use roadstead_gateway::upstream::connection::{Certificates, PemError, Transport};
-use roadstead_gateway::upstream::forbidden_address::ForbiddenAddress;
-use roadstead_gateway::upstream::network::NetworkPolicy;
+use roadstead_api::secret_parts::has_secret;
+use roadstead_base::config::{AnonymousPull, OidcClient};
+use roadstead_base::http_exchange::ForbiddenAddress;
+use roadstead_base::http_server::ServerCertificate;
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
+use roadstead_cli_common::own_secrets::is_token;
+use roadstead_cli_common::text_forms::{DurationText, STORE_SIZE_MIN, SizeText};
 use roadstead_https::{Proxies, ProxyError};
-use roadstead_proto::domain::identity::{WebUrl, WebUrlError};
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::principal::TOKEN_PREFIX;
-use roadstead_proto::domain::registry::RegistryId;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::identity_provider::{WebUrl, WebUrlError};
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::TOKEN_PREFIX;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::limits;
+use roadstead_upstream::transport::connection_settings::{Certificates, PemError, Transport};
+use roadstead_upstream::transport::private_addresses::NetworkPolicy;
 
 use super::connections::{self, ConnectionError};
-use super::layers::FileError;
 use super::oidc::OidcError;
 use super::options::PullOptions;
+use super::precedence::FileError;
 use super::secret_reference::Variable;
 use super::storage::{self, StorageSettings, StorageSettingsError};
 use super::tls::TlsError;
 use super::upstreams::{self, InitialUpstream, UpstreamError};
-use crate::missing_owns::{self, OrderedUpstream};
-use crate::written::{DurationText, STORE_SIZE_MIN, SizeText};
 
 /// More prefetches never run.
 const PREFETCH_MAX: usize = limits::PREFETCH_BUSY;
@@ -40,8 +42,6 @@ pub(crate) const SECRET_KEY_VARIABLE: &str = "ROADSTEAD_SECRET_KEY";
 
 /// What [`is_random_token`] accepts, for messages.
 pub(crate) const RANDOM_TOKEN: &str = "32 or more random hexadecimal digits (openssl rand -hex 32)";
-/// Longer than any token. Prevents using a file as a token by accident.
-const TOKEN_LENGTH_MAX: usize = 512;
 
 /// Validated settings of a process that serves pulls.
 #[derive(Debug, Clone)]
@@ -176,7 +176,7 @@ pub(crate) fn resolve(
         drain_delay,
         options,
     };
-    for InitialUpstream { name, url, credentials, .. } in &settings.upstreams {
+    for InitialUpstream { settings: UpstreamSettings { name, url, .. }, credentials } in &settings.upstreams {
         let allowed = settings.transport.network.check_url(&url.api(""));
         allowed.map_err(|source| SettingsError::UpstreamNetwork { name: name.clone(), source })?;
         let is_own = |password: &Secret| {
@@ -227,12 +227,6 @@ fn read_certificates(path: PathBuf) -> Result<Certificates, SettingsError> {
 
 fn admin_token(text: OsString) -> Result<Secret, SettingsError> {
     text.into_string().ok().map(Secret::new).filter(is_token).ok_or(SettingsError::AdminToken)
-}
-
-/// Whether a text can be sent as a token.
-pub(crate) fn is_token(token: &Secret) -> bool {
-    let text = token.expose();
-    (1..=TOKEN_LENGTH_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 /// Whether a token has the form of a generated one, with 128 bits or more. Attempts to sign in are not limited, so a password
@@ -319,15 +313,15 @@ impl Settings {
             ));
         }
         for upstream in &self.upstreams {
-            if upstream.credentials.is_some() && upstream.url.as_str().starts_with("http:") {
-                deviations.push(format!("the password of upstream `{}` is sent without TLS", upstream.name));
+            if upstream.credentials.is_some() && upstream.settings.url.as_str().starts_with("http:") {
+                deviations.push(format!("the password of upstream `{}` is sent without TLS", upstream.settings.name));
             }
         }
-        deviations.extend(missing_owns::warnings(self.upstreams.iter().map(|upstream| OrderedUpstream {
-            name: &upstream.name,
-            url: upstream.url.clone(),
+        deviations.extend(dependency_confusion::warnings(self.upstreams.iter().map(|upstream| OrderedUpstream {
+            name: &upstream.settings.name,
+            url: upstream.settings.url.clone(),
             has_credentials: upstream.credentials.is_some(),
-            owns_names: !upstream.owns.patterns().is_empty(),
+            owns_names: !upstream.settings.owns.patterns().is_empty(),
         })));
         for network in self.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {
             deviations.push(format!(
@@ -345,7 +339,7 @@ fn is_loopback(address: SocketAddr) -> bool {
 /// The output of `--check-config`: a configuration file with all settings. What does not come from it is in comments.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        super::layers::write_options(f, &self.options)?;
+        super::precedence::write_options(f, &self.options)?;
         for (scheme, proxy) in [("https", &self.proxies.https), ("http", &self.proxies.http)] {
             if let Some(proxy) = proxy {
                 writeln!(f, "# Proxy for {scheme} upstreams: {proxy}")?;

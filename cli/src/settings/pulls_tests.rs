@@ -52,9 +52,9 @@ fn registry_0_is_no_mirror() {
 #[test]
 fn cache_validity_is_for_upstreams_without_a_validity() {
     let text = "[[upstream]]\nname = 'a'\nurl = 'https://a.example'\n[[upstream]]\nname = 'b'\n\
-                url = 'https://b.example'\nvalidity = '2h'";
+                url = 'https://b.example'\ncache_validity = '2h'";
     let upstreams = settings(&["--cache-validity", "0"], text).unwrap().upstreams;
-    let validities: Vec<u64> = upstreams.iter().map(|upstream| upstream.validity.as_secs()).collect();
+    let validities: Vec<u64> = upstreams.iter().map(|upstream| upstream.settings.validity.as_secs()).collect();
     assert_eq!(validities, [0, 7200]);
 }
 

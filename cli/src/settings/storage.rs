@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use roadstead_gateway::config::Redirects;
-use roadstead_proto::domain::registry::RegionId;
+use roadstead_base::config::Redirects;
+use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::configuration::registry::RegionId;
 use roadstead_storage::cloud::ca_file::CaFile;
 use roadstead_storage::config::{Azure, Backend, Cloud, Config, ConfigError, Gcs, S3, S3Credentials, Service};
 
@@ -13,7 +14,6 @@ use super::secret_reference::{SecretError, SecretReference, Variable};
 use super::storage_options::{
     AzureOptions, GcsOptions, RedirectMode, RedirectOptions, RegionBucket, S3Options, StorageOptions, is_default,
 };
-use crate::written::DurationText;
 
 /// Minimum expiry of a signed URL: clocks differ, and a client may wait for a free connection.
 const REDIRECT_EXPIRY_MIN: Duration = Duration::from_secs(10);

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use roadstead_cli_common::text_forms::{DurationText, Network, SizeText};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-
-use crate::written::{DurationText, Network, SizeText};
 
 // Comments of these structs are not doc comments: clap would print them instead of the description of the command.
 

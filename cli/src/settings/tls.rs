@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use roadstead_gateway::server::ServerCertificate;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::rpc::identity::CertificateError;
-use roadstead_proto::rpc::{Identity, IdentityPem, ProcessRole};
+use roadstead_base::http_server::ServerCertificate;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_rpc::identity::CertificateError;
+use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;

@@ -2,49 +2,26 @@
 
 use std::time::Duration;
 
-use roadstead_gateway::api::Rule;
-use roadstead_proto::domain::counterpart::{CounterpartExceptions, ExceptionsError};
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::namespace::{Namespace, NamespaceError};
-use roadstead_proto::domain::rule::{OwnedImages, OwnedImagesError, Rules};
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::text::Description;
-use roadstead_proto::domain::upstream::{OnError, OnNotFound, UpstreamUrl, UpstreamUrlError};
+use roadstead_api::spec::{self, FieldError};
+use roadstead_cli_common::own_secrets;
+use roadstead_cli_common::upstream_table::{InvalidPassword, InvalidSetting, UpstreamTable, parse_password};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::{UpstreamSettings, UpstreamUrlError};
+use roadstead_proto::limits;
 
 use super::secret_reference::{SecretError, SecretReference, Variable};
-use crate::own_secrets;
-use crate::upstream_table::{CaError, InvalidPassword, UpstreamTable, parse_password};
 
 /// The upstreams if none is configured, in lookup order.
 pub(crate) const DEFAULTS: [&str; 3] =
     ["docker-hub=https://registry-1.docker.io", "mcr=https://mcr.microsoft.com", "quay=https://quay.io"];
 
-/// An upstream of the first start: the settings that the metadata stores, with the password in plain text.
+/// An upstream of the first start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct InitialUpstream {
-    pub(crate) name: String,
-    pub(crate) url: UpstreamUrl,
-    pub(crate) description: Option<String>,
+    /// Without credentials: the secret key that encrypts them is not known yet.
+    pub(crate) settings: UpstreamSettings,
     pub(crate) credentials: Option<UpstreamPassword>,
-    pub(crate) token_host: Option<Namespace>,
-    /// How long a tag is fresh. Zero: for ever.
-    pub(crate) validity: Duration,
-    /// How long a stale tag is served while the upstream fails.
-    pub(crate) stale_if_error: Duration,
-    /// What happens to a cached tag when the upstream answers 404.
-    pub(crate) on_not_found: OnNotFound,
-    /// How the upstream lookup continues when this upstream fails.
-    pub(crate) on_error: OnError,
-    /// Which images may be pulled through it.
-    pub(crate) rules: Rules,
-    /// Images for which only this upstream is asked.
-    pub(crate) owns: OwnedImages,
-    /// Certificate authorities (PEM) that are trusted for it in addition.
-    pub(crate) ca: Option<String>,
-    /// The registry that it is a mirror of.
-    pub(crate) stands_for: Option<Namespace>,
-    pub(crate) hardened: bool,
-    pub(crate) counterparts: CounterpartExceptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,21 +43,14 @@ pub(crate) enum UpstreamError {
     Twice(String),
     #[error("{0} upstreams are configured; a registry has at most {max}", max = limits::UPSTREAMS_PER_REGISTRY)]
     Many(usize),
-    #[error("`rules` of upstream `{name}`: {reason}")]
-    Rules { name: String, reason: String },
-    #[error("the description of upstream `{0}` is too long (maximum is {max} characters)", max = limits::DESCRIPTION_MAX)]
-    Description(String),
+    #[error(transparent)]
+    Setting(#[from] InvalidSetting),
+    #[error("upstream `{name}`: {reason}")]
+    Field { name: String, reason: FieldError },
     /// The first start creates a single group.
     #[error("upstream `{0}` has another `group` than `default`, which is the only one that the first start creates")]
     Group(String),
-    #[error("`owns` of upstream `{name}` is invalid: {source}")]
-    Owns { name: String, source: OwnedImagesError },
-    #[error("`{key}` of upstream `{name}` {reason}")]
-    Host { key: &'static str, name: String, reason: NamespaceError },
-    #[error("`counterparts` of upstream `{name}`: {reason}")]
-    Counterparts { name: String, reason: ExceptionsError },
-    #[error("`ca` of upstream `{name}` cannot be used")]
-    Ca { name: String, source: CaError },
+
     #[error(
         "the url of upstream `{name}` cannot be used: {source}; write it as https://host or https://host:port/path"
     )]
@@ -101,8 +71,7 @@ pub(crate) enum UpstreamError {
     NoPassword(String),
     #[error("upstream `{0}` has a password but no user name; add `username`")]
     NoUsername(String),
-    #[error("the user name of upstream `{name}` has {length} bytes; it must have 1 to {max}", max = limits::CREDENTIAL_MAX)]
-    UsernameLength { name: String, length: usize },
+
     #[error(transparent)]
     InvalidPassword(#[from] InvalidPassword),
 }
@@ -119,8 +88,8 @@ pub(crate) fn resolve(
     let mut upstreams: Vec<InitialUpstream> = Vec::new();
     for (number, table) in (1..).zip(tables) {
         let upstream = resolve_one(number, table, validity, variable)?;
-        if upstreams.iter().any(|other| other.name == upstream.name) {
-            return Err(UpstreamError::Twice(upstream.name));
+        if upstreams.iter().any(|other| other.settings.name == upstream.settings.name) {
+            return Err(UpstreamError::Twice(upstream.settings.name));
         }
         upstreams.push(upstream);
     }
@@ -134,7 +103,7 @@ fn resolve_one(
     variable: Variable<'_>,
 ) -> Result<InitialUpstream, UpstreamError> {
     let name = table.name.trim().to_owned();
-    if !(1..=limits::NAME_MAX).contains(&name.len()) || name.contains(char::is_control) {
+    if spec::name(&name).is_err() {
         return Err(UpstreamError::Name(number));
     }
     let url = table.url.parse().map_err(|source| match source {
@@ -144,38 +113,13 @@ fn resolve_one(
     if table.group.as_ref().is_some_and(|group| group != "default" && group != "1") {
         return Err(UpstreamError::Group(name));
     }
-    let description = table.description.clone().filter(|text| !text.is_empty());
-    if description.as_ref().is_some_and(|text| text.parse::<Description>().is_err()) {
-        return Err(UpstreamError::Description(name));
-    }
-    Ok(InitialUpstream {
-        url,
-        description,
-        credentials: credentials(&name, table, variable)?,
-        token_host: Namespace::optional(table.token_host.as_deref().unwrap_or_default())
-            .map_err(|reason| UpstreamError::Host { key: "token_host", name: name.clone(), reason })?,
-        validity: table.cache_validity.map_or(validity, |validity| validity.0),
-        stale_if_error: table.stale_if_error.map_or(limits::STALE_IF_ERROR_DEFAULT, |duration| duration.0),
-        on_not_found: table.on_not_found.unwrap_or_default().into(),
-        on_error: table.on_error.unwrap_or_default().into(),
-        rules: Rule::parse(table.rules.as_deref().unwrap_or_default())
-            .map_err(|reason| UpstreamError::Rules { name: name.clone(), reason })?,
-        owns: OwnedImages::parse(table.owns.as_deref().unwrap_or_default())
-            .map_err(|source| UpstreamError::Owns { name: name.clone(), source })?,
-        ca: table
-            .read_ca()
-            .map_err(|source| UpstreamError::Ca { name: name.clone(), source })?
-            .filter(|pem| !pem.is_empty()),
-        stands_for: table.namespace().map_err(|reason| UpstreamError::Host {
-            key: "stands_for",
-            name: name.clone(),
-            reason,
-        })?,
-        hardened: table.hardened.unwrap_or_default(),
-        counterparts: CounterpartExceptions::parse(table.counterparts.as_deref().unwrap_or_default())
-            .map_err(|reason| UpstreamError::Counterparts { name: name.clone(), reason })?,
-        name,
-    })
+    let credentials = credentials(&name, table, variable)?;
+    let mut spec = table.settings()?;
+    spec.common.connection.username.clone_from(&table.username);
+    let mut settings = UpstreamSettings { validity, ..UpstreamSettings::new(&*name, url) };
+    // The operator who starts the server has the rights of an admin.
+    spec.apply(&mut settings, Role::Admin).map_err(|reason| UpstreamError::Field { name, reason })?;
+    Ok(InitialUpstream { settings, credentials })
 }
 
 fn credentials(
@@ -186,7 +130,7 @@ fn credentials(
     let password = SecretReference {
         table: &format!("upstream `{name}`"),
         key: "password",
-        is_in_configuration: table.password.is_some(),
+        is_in_configuration: table.has_password,
         file: table.password_file.as_deref(),
         env: table.password_env.as_deref(),
     };
@@ -195,7 +139,10 @@ fn credentials(
         return Err(UpstreamError::OwnSecret(name.to_owned()));
     }
     let parse = |content| parse_password(content, format!("the file or variable of upstream `{name}`"));
-    let (username, password) = match (&table.username, password.content(variable)?.map(parse).transpose()?) {
+    let (username, password) = match (
+        table.username.as_ref().filter(|username| !username.is_empty()),
+        password.content(variable)?.map(parse).transpose()?,
+    ) {
         (None, None) => return Ok(None),
         (Some(_), None) => return Err(UpstreamError::NoPassword(name.to_owned())),
         (None, Some(_)) => return Err(UpstreamError::NoUsername(name.to_owned())),
@@ -204,9 +151,7 @@ fn credentials(
         }
         (Some(username), Some(password)) => (username.clone(), password),
     };
-    if !(1..=limits::CREDENTIAL_MAX).contains(&username.len()) {
-        return Err(UpstreamError::UsernameLength { name: name.to_owned(), length: username.len() });
-    }
+
     Ok(Some(UpstreamPassword { username, password }))
 }
 

@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use roadstead_proto::configuration::upstream::{OnError, OnNotFound};
 
 use super::*;
 
@@ -19,17 +20,17 @@ fn in_file(text: &str) -> Result<InitialUpstream, UpstreamError> {
 #[test]
 fn flags_keep_their_order_and_take_the_common_validity() {
     let upstreams = flags(&["b=https://b.example", "a=http://127.0.0.1:5000"]).unwrap();
-    let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.name.as_str()).collect();
+    let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
     assert_eq!(names, ["b", "a"]);
-    assert!(upstreams.iter().all(|upstream| upstream.validity == DAY && upstream.credentials.is_none()));
+    assert!(upstreams.iter().all(|upstream| upstream.settings.validity == DAY && upstream.credentials.is_none()));
 }
 
 #[test]
 fn the_default_upstreams_are_valid() {
     let upstreams = flags(&DEFAULTS).unwrap();
-    let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.name.as_str()).collect();
+    let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
     assert_eq!(names, ["docker-hub", "mcr", "quay"]);
-    assert!(upstreams[0].url.is_docker_hub());
+    assert!(upstreams[0].settings.url.is_docker_hub());
 }
 
 #[test]
@@ -56,22 +57,28 @@ fn mistakes_are_sentences_that_repeat_no_url() {
 #[test]
 fn a_file_may_say_more() {
     let upstream = in_file(
-        "username = 'me'\npassword_env = 'HUB_PASSWORD'\nvalidity = '1h'\nstale_if_error = '0'\n\
+        "username = 'me'\npassword_env = 'HUB_PASSWORD'\ncache_validity = '1h'\nstale_if_error = '0'\n\
          on_not_found = 'gone'\non_error = 'next'",
     )
     .unwrap();
     let credentials = upstream.credentials.unwrap();
     assert_eq!((credentials.username.as_str(), credentials.password.expose()), ("me", "hunter2"));
-    assert_eq!((upstream.validity, upstream.stale_if_error), (Duration::from_secs(3600), Duration::ZERO));
-    assert_eq!((upstream.on_not_found, upstream.on_error), (OnNotFound::Gone, OnError::Next));
-    assert_eq!(in_file("").unwrap().validity, DAY);
+    assert_eq!(
+        (upstream.settings.validity, upstream.settings.stale_if_error),
+        (Duration::from_secs(3600), Duration::ZERO)
+    );
+    assert_eq!((upstream.settings.on_not_found, upstream.settings.on_error), (OnNotFound::Gone, OnError::Next));
+    assert_eq!(in_file("").unwrap().settings.validity, DAY);
     let upstream = in_file(
         "group = 'default'\ndescription = 'images of our teams'\ncache_validity = '2h'\n\
          rules = [{ effect = 'deny', image = 'internal/**' }]",
     )
     .unwrap();
-    assert_eq!((upstream.description.as_deref(), upstream.validity), (Some("images of our teams"), SECOND * 7200));
-    assert_eq!(upstream.rules.as_slice().len(), 1);
+    assert_eq!(
+        (upstream.settings.description.as_deref(), upstream.settings.validity),
+        (Some("images of our teams"), SECOND * 7200)
+    );
+    assert_eq!(upstream.settings.rules.as_slice().len(), 1);
     let invalid = in_file("rules = [{ effect = 'deny', image = 'Big' }]").unwrap_err().to_string();
     assert!(invalid.starts_with("`rules` of upstream `hub`: rule 1: image"), "{invalid}");
     assert!(in_file("group = 'other'").unwrap_err().to_string().contains("has another `group` than `default`"));
@@ -104,7 +111,8 @@ fn half_a_sign_in_is_refused() {
         ("username = 'me'\npassword_env = 'ABSENT'", "environment variable ABSENT, which is not set"),
         ("username = 'me'\npassword_env = 'ROADSTEAD_ADMIN_TOKEN'", "is a secret of Roadstead itself"),
         ("username = 'me'\npassword_file = '/nowhere/at/all'", "from /nowhere/at/all"),
-        ("username = ''\npassword_env = 'HUB_PASSWORD'", "the user name of upstream `hub` has 0 bytes"),
+        ("username = ''\npassword_env = 'HUB_PASSWORD'", "has a password but no user name"),
+        ("username = 'a:b'\npassword_env = 'HUB_PASSWORD'", "upstream `hub`: username must not contain a colon"),
         ("username = 'me'\npassword = 'hunter2'", "has its password in the configuration file"),
     ] {
         let error = in_file(text).unwrap_err().to_string();
@@ -126,9 +134,9 @@ proptest! {
             Ok(upstreams) => {
                 let upstream = upstreams.into_iter().next().unwrap();
                 let (name, url) = text.split_once('=').unwrap();
-                prop_assert_eq!(upstream.name.as_str(), name.trim());
-                prop_assert_eq!(Ok(upstream.url), url.parse());
-                prop_assert!(!upstream.name.is_empty() && !upstream.name.contains(char::is_control));
+                prop_assert_eq!(upstream.settings.name.as_str(), name.trim());
+                prop_assert_eq!(Ok(upstream.settings.url), url.parse());
+                prop_assert!(!upstream.settings.name.is_empty() && !upstream.settings.name.contains(char::is_control));
             }
             Err(error) => {
                 let shown = format!("{error} {error:?}");
@@ -146,7 +154,7 @@ proptest! {
         match flags(&texts) {
             Ok(upstreams) => {
                 prop_assert!(distinct && names.len() <= limits::UPSTREAMS_PER_REGISTRY);
-                prop_assert_eq!(upstreams.into_iter().map(|upstream| upstream.name).collect::<Vec<_>>(), names);
+                prop_assert_eq!(upstreams.into_iter().map(|upstream| upstream.settings.name).collect::<Vec<_>>(), names);
             }
             Err(_) => prop_assert!(!distinct || names.len() > limits::UPSTREAMS_PER_REGISTRY),
         }

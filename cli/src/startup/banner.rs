@@ -4,11 +4,11 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
-use roadstead_proto::domain::identity::WebUrl;
-use roadstead_proto::domain::registry::{Registry, RegistryId};
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::text::shell_word;
-use roadstead_proto::domain::upstream::Upstream;
+use roadstead_proto::configuration::identity_provider::WebUrl;
+use roadstead_proto::configuration::registry::{Registry, RegistryId};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::text::shell_word;
 use roadstead_ui::SignInLink;
 
 use crate::directory::AdminTokenSource;

@@ -4,18 +4,18 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_gateway::expiry::{Expiries, Expiring, days_until};
-use roadstead_gateway::server::ServerCertificate;
-use roadstead_gateway::upstream::connection::{self, ClientIdentity, OriginConnection, Transport};
-use roadstead_gateway::upstream::{ReplaceableExchange, ReqwestExchange};
+use roadstead_base::http_server::ServerCertificate;
+use roadstead_base::telemetry::expiry::{Expiries, Expiring};
+use roadstead_cli_common::exit::sentence;
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::rpc::{Identity, IdentityPem, ProcessRole};
+use roadstead_proto::time::Timestamp;
+use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 use roadstead_storage::cloud::ca_file::CaFile;
+use roadstead_upstream::transport::connection_settings::{self, ClientIdentity, OriginConnection, Transport};
+use roadstead_upstream::{ReplaceableExchange, ReqwestExchange};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::exit::sentence;
 use crate::settings::tls::{ClusterTlsOptions, ServerPem, ServerTlsFiles};
 use crate::settings::{PullOptions, Settings, read_transport};
 
@@ -57,7 +57,7 @@ impl CertificateFiles {
             }
             Self::Server { certificate, .. } => vec![file("server", Some(certificate.expires_at()))],
             Self::Upstreams { transport, .. } => {
-                let of_ca = |ca: &Option<connection::Certificates>| ca.as_ref()?.expires_at();
+                let of_ca = |ca: &Option<connection_settings::Certificates>| ca.as_ref()?.expires_at();
                 let of_host = |OriginConnection { host, settings, .. }: &OriginConnection| {
                     let client = settings.identity.as_ref().and_then(ClientIdentity::expires_at);
                     [
@@ -69,7 +69,10 @@ impl CertificateFiles {
                 transport.connections.iter().flat_map(of_host).chain([for_all]).collect()
             }
             Self::Bucket { name, file: ca } => {
-                vec![file(name, connection::Certificates::from_pem(&ca.pem()).ok().and_then(|ca| ca.expires_at()))]
+                vec![file(
+                    name,
+                    connection_settings::Certificates::from_pem(&ca.pem()).ok().and_then(|ca| ca.expires_at()),
+                )]
             }
         };
         files.into_iter().flatten().collect()
@@ -172,7 +175,7 @@ async fn watch(mut files: CertificateFiles, expiries: Expiries) {
         expiries.update(certificate, &watched, now);
         match reloaded {
             Ok(true) => {
-                let days_left = watched.iter().map(|(_, at)| days_until(*at, now)).min();
+                let days_left = watched.iter().map(|(_, at)| now.days_until(*at)).min();
                 info!(certificate, days_left, "new connections use the new certificate");
             }
             // Certificate and key are often replaced one after the other, so the first failure is no error yet.

@@ -1,21 +1,21 @@
 //! Stores the first configuration and the admin token in the metadata of any role.
 
-use roadstead_gateway::seal::{Keyring, SealError};
-use roadstead_gateway::secret_parts::any_part;
-use roadstead_proto::domain::command::Command;
-use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::object::DEFAULT_GROUP;
-use roadstead_proto::domain::principal::TokenHash;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::refusal::Refusal;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::upstream::Upstream;
-use roadstead_proto::meta::{MetaError, MetaStore};
+use roadstead_api::secret_parts::any_part;
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_cli_common::text_forms::ProtectedImages;
+use roadstead_proto::cache::object::DEFAULT_GROUP;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::TokenHash;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{MetaError, MetaStore};
 
 use super::first_start;
 use crate::settings::upstreams::InitialUpstream;
 use crate::settings::{RANDOM_TOKEN, Settings, is_random_token};
-use crate::written::ProtectedImages;
 
 /// The stored configuration.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(crate) async fn configure(
         upstream.credentials.as_ref().is_some_and(|pair| any_part(pair.password.expose(), is_own))
     };
     if let Some(upstream) = settings.upstreams.iter().find(reveals) {
-        return Err(ConfigureError::OwnSecret(upstream.name.clone()));
+        return Err(ConfigureError::OwnSecret(upstream.settings.name.clone()));
     }
     match first_start::first_registry(stored) {
         None => drop(meta.propose(Command::Bootstrap(first_start::bootstrap(settings, keyring)?)).await?),

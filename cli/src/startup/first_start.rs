@@ -1,16 +1,16 @@
 //! The first configuration: created by the first start, and compared with the settings by every later one.
 
-use roadstead_gateway::seal::{Keyring, SealError};
-use roadstead_proto::domain::command::Bootstrap;
-use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::object::DEFAULT_GROUP;
-use roadstead_proto::domain::registry::{Registry, RegistryId};
-use roadstead_proto::domain::text::abbreviated;
-use roadstead_proto::domain::upstream::{ApprovedSettings, Upstream, UpstreamSettings};
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::cache::object::DEFAULT_GROUP;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{Registry, RegistryId};
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
+use roadstead_proto::metadata::command::Bootstrap;
+use roadstead_proto::text::abbreviated;
 
 use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
-use crate::written::DurationText;
 
 const REGISTRY_NAME: &str = "default";
 
@@ -22,24 +22,9 @@ pub(crate) fn bootstrap(settings: &Settings, keyring: &Keyring) -> Result<Bootst
 
 /// Seals the password of an upstream, so that the metadata never contains it in plain text.
 fn sealed(upstream: &InitialUpstream, keyring: &Keyring) -> Result<UpstreamSettings, SealError> {
-    let credentials = upstream.credentials.as_ref();
-    Ok(UpstreamSettings {
-        credentials: credentials.map(|pair| keyring.credentials(&pair.username, &pair.password)).transpose()?,
-        token_host: upstream.token_host.clone(),
-        description: upstream.description.clone(),
-        validity: upstream.validity,
-        stale_if_error: upstream.stale_if_error,
-        on_not_found: upstream.on_not_found,
-        on_error: upstream.on_error,
-        rules: upstream.rules.clone(),
-        owns: upstream.owns.clone(),
-        ca: upstream.ca.as_deref().map(Into::into),
-        stands_for: upstream.stands_for.clone(),
-        approved: ApprovedSettings { stands_for: upstream.stands_for.is_some(), hardened: upstream.hardened },
-        hardened: upstream.hardened,
-        counterparts: upstream.counterparts.clone(),
-        ..UpstreamSettings::new(&*upstream.name, upstream.url.clone())
-    })
+    let pair = upstream.credentials.as_ref();
+    let credentials = pair.map(|pair| keyring.credentials(&pair.username, &pair.password)).transpose()?;
+    Ok(UpstreamSettings { credentials, ..upstream.settings.clone() })
 }
 
 /// The first registry and its upstreams, in lookup order.
@@ -59,8 +44,11 @@ fn upstreams_of(configuration: &Configuration, registry: RegistryId) -> Vec<&Ups
 pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
     let is_stored =
         |upstream: &&InitialUpstream| stored.iter().any(|stored| is_equal(upstream, &stored.settings, keyring));
-    let differing: Vec<&str> =
-        configured.iter().filter(|upstream| !is_stored(upstream)).map(|upstream| upstream.name.as_str()).collect();
+    let differing: Vec<&str> = configured
+        .iter()
+        .filter(|upstream| !is_stored(upstream))
+        .map(|upstream| upstream.settings.name.as_str())
+        .collect();
     if differing.is_empty() {
         return None;
     }
@@ -76,21 +64,9 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
 fn is_equal(upstream: &InitialUpstream, stored: &UpstreamSettings, keyring: &Keyring) -> bool {
     // Credentials that cannot be sealed differ from all stored ones.
     let is_same_account = sealed(upstream, keyring).is_ok_and(|sealed| sealed.is_same_account(stored));
-    upstream.name == stored.name
-        && upstream.url == stored.url
-        && upstream.description == stored.description
-        && is_same_account
-        && upstream.token_host == stored.token_host
-        && upstream.validity == stored.validity
-        && upstream.stale_if_error == stored.stale_if_error
-        && upstream.on_not_found == stored.on_not_found
-        && upstream.on_error == stored.on_error
-        && upstream.rules == stored.rules
-        && upstream.owns == stored.owns
-        && upstream.stands_for == stored.stands_for
-        && upstream.hardened == stored.hardened
-        && upstream.counterparts == stored.counterparts
-        && upstream.ca.as_deref() == stored.ca.as_deref()
+    is_same_account
+        && upstream.settings
+            == UpstreamSettings { credentials: None, approved: upstream.settings.approved, ..stored.clone() }
 }
 
 fn described(settings: &UpstreamSettings) -> String {

@@ -2,14 +2,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_gateway::seal::Purpose;
+use roadstead_base::secrets::encryption::Purpose;
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::domain::command::Command;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::upstream::OnError;
-use roadstead_proto::meta::MetaStore as _;
-use roadstead_proto::meta::memory::InMemoryMeta;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::upstream::OnError;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_state::memory::InMemoryMeta;
 
 use super::*;
 use crate::directory::secret_key;
@@ -64,10 +64,10 @@ async fn every_difference_is_reported_with_what_is_stored() {
     let configuration = stored(&settings, &keyring).await;
     let (_, upstreams) = first_registry(&configuration).unwrap();
     let changes: [fn(&mut Vec<InitialUpstream>); 5] = [
-        |upstreams| upstreams[0].name.push('x'),
-        |upstreams| upstreams[0].url = "https://other.example".parse().unwrap(),
-        |upstreams| upstreams[0].validity = Duration::from_secs(1),
-        |upstreams| upstreams[0].on_error = OnError::Next,
+        |upstreams| upstreams[0].settings.name.push('x'),
+        |upstreams| upstreams[0].settings.url = "https://other.example".parse().unwrap(),
+        |upstreams| upstreams[0].settings.validity = Duration::from_secs(1),
+        |upstreams| upstreams[0].settings.on_error = OnError::Next,
         |upstreams| upstreams[1].credentials.as_mut().unwrap().password = Secret::new("other"),
     ];
     for (number, change) in changes.into_iter().enumerate() {

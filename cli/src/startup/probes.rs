@@ -9,8 +9,8 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
-use roadstead_gateway::server::{IncomingRequest, Listener, RequestHandler};
-use roadstead_proto::rpc::Connection;
+use roadstead_base::http_server::{IncomingRequest, Listener, RequestHandler};
+use roadstead_rpc::Connection;
 use tokio::net::TcpListener;
 
 /// A plain-text response.

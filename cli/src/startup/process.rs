@@ -3,12 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use roadstead_gateway::trace_export::{TraceExport, TraceExportError};
+use roadstead_base::telemetry::trace_export::{TraceExport, TraceExportError};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 
 use super::signals;
-use crate::written::LogFormat;
+use crate::settings::log_format::LogFormat;
 
 /// How long abandoned background work may delay the end of the process.
 const LAST_WORK: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ where
     F: Future<Output = Result<(), E>>,
     E: From<ProcessError>,
 {
-    roadstead_gateway::telemetry::init_tracing(log_format.into());
+    roadstead_base::telemetry::init_tracing(log_format.into());
     raise_open_files();
     disable_huge_pages();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(ProcessError::from)?;

@@ -9,9 +9,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SerialNumber,
 };
-use roadstead_proto::domain::digest::encode_hex;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::rpc::ProcessRole;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::digest::encode_hex;
+use roadstead_rpc::ProcessRole;
 
 /// Clocks differ: a new certificate has to be valid on a machine whose clock is behind.
 const CLOCK_SKEW: Duration = Duration::from_secs(3600);

@@ -1,12 +1,12 @@
 //! Files of the authority and its certificates. They are written once and never overwritten.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use roadstead_proto::domain::secret::Secret;
+use roadstead_cli_common::private_file;
+use roadstead_proto::configuration::secret::Secret;
 
-use crate::directory::{prepare, private_file};
+use crate::directory::prepare;
 
 /// A folder with an authority and the certificates that it has signed.
 #[derive(Debug, Clone)]

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use roadstead_proto::rpc::ProcessRole;
-
-use crate::written::DurationText;
+use roadstead_cli_common::text_forms::DurationText;
+use roadstead_rpc::ProcessRole;
 
 const DIRECTORY: &str = "./roadstead-tls";
 

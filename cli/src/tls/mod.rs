@@ -1,11 +1,5 @@
 //! `roadstead tls`: the certificate authority of a cluster, and the certificates it signs.
 //!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `flags.rs` | flags, help texts, and how long an authority and a certificate are valid by default |
-//! | `authority.rs` | what a certificate contains: role, names, serial number, allowance for wrong clocks |
-//! | `files.rs` | names of the files; never overwrites one |
-//!
 //! This file has the shortest and longest validity, the rules for names, and the printed text.
 
 mod authority;
@@ -15,14 +9,14 @@ mod flags;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use roadstead_proto::domain::text::shell_word;
-use roadstead_proto::rpc::ProcessRole;
-
-use crate::settings::tls::verify;
-use crate::written::DurationText;
 use authority::{Authority, AuthorityError, Subject, Validity};
 use files::{Files, FilesError};
 use flags::{Command, Init, Issue};
+use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::text::shell_word;
+use roadstead_rpc::ProcessRole;
+
+use crate::settings::tls::verify;
 pub(crate) use flags::{Flags, LONG_ABOUT};
 
 /// With a shorter validity, a certificate could expire before a process uses it.
@@ -51,7 +45,7 @@ pub(crate) enum PlanError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
     #[error(transparent)]
-    Output(#[from] crate::exit::OutputError),
+    Output(#[from] roadstead_cli_common::exit::OutputError),
     #[error(transparent)]
     Files(#[from] FilesError),
     #[error(transparent)]
@@ -97,7 +91,7 @@ pub(crate) fn run(plan: Plan) -> Result<(), TlsError> {
         Plan::Init { files, valid } => init(files, valid)?,
         Plan::Issue { files, role, name, valid } => issue(files, role, name, valid)?,
     };
-    Ok(crate::exit::print(&output)?)
+    Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
 fn init(files: Files, valid: Duration) -> Result<TlsOutput, TlsError> {

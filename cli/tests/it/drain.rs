@@ -4,8 +4,8 @@ use reqwest::Response;
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::registry::{Effect, Fault, Kind};
 
-use crate::process::Roadstead;
 use crate::world::{LAYER_SIZE, TAG, World};
+use roadstead_testkit::{Roadstead, Signal};
 
 /// How much of the layer arrives before the upstream stops sending.
 const ARRIVED: u64 = LAYER_SIZE / 2;
@@ -29,7 +29,7 @@ async fn the_process_exits_after_running_pulls() {
     let roadstead = world.start();
     let (mut response, mut received) = slow_pull(&world, &roadstead).await;
 
-    roadstead.signal("TERM");
+    roadstead.signal(Signal::TERM);
     roadstead.logged("shutting down");
     roadstead.logged("draining");
     assert_eq!(world.status(&format!("{}/readyz", roadstead.admin_url)).await, 503);
@@ -53,7 +53,7 @@ async fn the_process_exits_after_running_pulls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_process_exits_on_sigterm_and_sigint() {
     let world = World::new().await;
-    for signal in ["TERM", "INT"] {
+    for signal in [Signal::TERM, Signal::INT] {
         let roadstead = world.start();
         assert_eq!(world.status(&format!("{}/readyz", roadstead.url)).await, 200);
         roadstead.signal(signal);
@@ -67,9 +67,9 @@ async fn a_second_signal_exits_at_once() {
     let world = World::new().await;
     let roadstead = world.start();
     let (_response, _) = slow_pull(&world, &roadstead).await;
-    roadstead.signal("TERM");
+    roadstead.signal(Signal::TERM);
     roadstead.logged("a second signal ends the process at once");
-    roadstead.signal("INT");
+    roadstead.signal(Signal::INT);
     let ended = roadstead.ended();
     assert_eq!(ended.code, Some(130), "{}", ended.logged);
 }
@@ -80,7 +80,7 @@ async fn the_drain_has_a_timeout() {
     let file = world.write("serve.toml", "drain_timeout = '100ms'");
     let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--config", &file]));
     let (_response, _) = slow_pull(&world, &roadstead).await;
-    roadstead.signal("TERM");
+    roadstead.signal(Signal::TERM);
     let ended = roadstead.ended();
     assert_eq!(ended.code, Some(0), "{}", ended.logged);
 }

@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use rcgen::{CertificateParams, KeyPair};
 use roadstead_loadtest::registry::{Authority, Config, Tls};
+use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::domain::daily::Day;
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::epoch::FencingToken;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::image::digest::Digest;
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::cloud::ca_file::CaFile;
 use roadstead_storage::config::{Cloud, S3, S3Credentials, Service};
 use roadstead_storage::open::open_for_reading;
 
 use crate::cluster::world::Cluster;
-use crate::process::{Roadstead, command};
 use crate::world::{TAG, World};
+use roadstead_testkit::{Roadstead, command};
 
 /// A certificate that expires at the beginning of the eleventh day from now.
 fn expiring() -> String {
@@ -80,7 +80,7 @@ async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() 
 async fn a_node_reports_an_authority_of_the_cluster_that_expires() {
     let cluster = Cluster::new().await;
     let node = cluster.node_command(1, "127.0.0.1:0");
-    let ca = cluster.authority.file("ca.pem");
+    let ca = cluster.authority().file("ca.pem");
     std::fs::write(&ca, std::fs::read_to_string(&ca).unwrap() + &expiring()).unwrap();
     let node = cluster.create_with(node);
     node.process.logged("the certificate expires soon");
@@ -147,5 +147,5 @@ async fn a_renewed_authority_of_a_bucket_is_used_without_a_restart() {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(crate::process::TIMEOUT, trusted).await.expect("the new authority is trusted");
+    tokio::time::timeout(roadstead_testkit::TIMEOUT, trusted).await.expect("the new authority is trusted");
 }

@@ -4,8 +4,8 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::process::{Roadstead, files};
 use crate::world::World;
+use roadstead_testkit::{Roadstead, files};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_prints_pull_prefix_upstreams_and_token_file() {

@@ -3,8 +3,8 @@
 use reqwest::{Client, Method, StatusCode, Version};
 use roadstead_loadtest::registry::{Authority, Signed};
 
-use crate::process::{Roadstead, command, refused};
 use crate::world::{TAG, World};
+use roadstead_testkit::{Roadstead, command, refused};
 
 /// A client that trusts only this authority.
 fn client(authority: &Authority) -> Client {

@@ -2,8 +2,8 @@
 
 use std::net::TcpListener;
 
-use crate::process::{Roadstead, command, refused};
 use crate::world::{REPOSITORY, TAG, TO_LOOPBACK, World};
+use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_in_use_is_reported_before_anything_is_written() {

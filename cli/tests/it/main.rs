@@ -16,7 +16,6 @@ mod listener_tls;
 mod listeners;
 mod nodes;
 mod prefetch;
-mod process;
 mod proxy;
 mod restart;
 mod secrets;

@@ -2,8 +2,8 @@
 
 use roadstead_loadtest::registry::Kind;
 
-use crate::process::Roadstead;
 use crate::world::{TAG, World};
+use roadstead_testkit::Roadstead;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prefetching_can_be_disabled() {

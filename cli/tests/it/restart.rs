@@ -1,9 +1,11 @@
 //! Later starts keep all data and use the stored configuration.
 
+use std::path::PathBuf;
+
 use serde_json::Value;
 
-use crate::process::Roadstead;
 use crate::world::{TAG, World};
+use roadstead_testkit::{Roadstead, files, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_keeps_token_upstreams_and_images() {
@@ -27,6 +29,33 @@ async fn a_restart_keeps_token_upstreams_and_images() {
     world.pull(&second, TAG).await;
     world.pull(&second, world.image.digest()).await;
     second.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_an_older_format_is_refused_and_left_untouched() {
+    // The marker of node 1 with format 1, in protobuf.
+    let older =
+        [("", "node/marker", &[0x08, 1, 0x18, 1][..]), ("blobs", "blobs/roadstead-store", b"roadstead-store 1\n")];
+    for (folder, marker, content) in older {
+        let world = World::new().await;
+        world.start().stop();
+        std::fs::write(world.data(marker), content).unwrap();
+        // A start removes what a killed process has left.
+        for leftover in ["node/snapshot.0.part", "blobs/roadstead-store#1"] {
+            std::fs::write(world.data(leftover), b"").unwrap();
+        }
+        let contents = || {
+            let read =
+                |path: PathBuf| (std::fs::read(&path).unwrap(), path.metadata().unwrap().modified().unwrap(), path);
+            files(&world.data(folder)).into_iter().map(read).collect::<Vec<_>>()
+        };
+        let before = contents();
+
+        let (status, error) = refused(world.serve(&[]));
+        assert_eq!(status, Some(1), "{error}");
+        assert!(error.contains("it has format 1") && error.contains("`roadstead export`"), "{error}");
+        assert!(before == contents(), "the start with an older {marker} has changed files");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::rpc::{Dialer, Guard, Identity, IdentityPem, ProcessRole, listen};
-use roadstead_proto::wire::pb::raft::v1::raft_client::RaftClient;
-use tempfile::TempDir;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
+use roadstead_rpc::{Dialer, Guard, Identity, IdentityPem, ProcessRole, listen};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -16,42 +15,16 @@ use tonic::server::NamedService;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Status};
 
-use crate::process::{command, refused};
+use roadstead_testkit::cluster::Authority;
+use roadstead_testkit::{command, refused};
 
-pub(crate) struct Authority(TempDir);
+fn pem(authority: &Authority, role: ProcessRole) -> IdentityPem {
+    let [authority, certificate, key] = authority.pems(role.name());
+    IdentityPem { authority, certificate, key: Secret::new(key) }
+}
 
-impl Authority {
-    pub(crate) fn new() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        said(directory.path(), &["tls", "init"]);
-        Self(directory)
-    }
-
-    pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.0.path().join("roadstead-tls").join(name)
-    }
-
-    /// The three files of a certificate as arguments. The certificate is created if it does not exist.
-    pub(crate) fn issue(&self, role: ProcessRole, name: &str) -> [String; 6] {
-        if !self.file(&format!("{name}.pem")).exists() {
-            said(self.0.path(), &["tls", "issue", "--role", role.name(), "--name", name]);
-        }
-        let path = |file: &str| self.file(file).display().to_string();
-        let ca = path("ca.pem");
-        let cert = path(&format!("{name}.pem"));
-        let key = path(&format!("{name}.key"));
-        ["--cluster-ca".into(), ca, "--cluster-certificate".into(), cert, "--cluster-key".into(), key]
-    }
-
-    fn pem(&self, role: ProcessRole) -> IdentityPem {
-        let [_, ca, _, cert, _, key] = self.issue(role, role.name());
-        let read = |path| std::fs::read_to_string(path).unwrap();
-        IdentityPem { authority: read(ca), certificate: read(cert), key: Secret::new(read(key)) }
-    }
-
-    fn identity(&self, role: ProcessRole) -> Identity {
-        Identity::new(&self.pem(role)).unwrap()
-    }
+fn identity(authority: &Authority, role: ProcessRole) -> Identity {
+    Identity::new(&pem(authority, role)).unwrap()
 }
 
 /// Runs a command that must succeed, and returns what it prints.
@@ -90,7 +63,7 @@ fn an_authority_is_not_overwritten_and_its_key_is_private() {
 #[test]
 fn a_certificate_is_not_overwritten_and_its_use_is_printed() {
     let authority = Authority::new();
-    let directory = authority.0.path();
+    let directory = authority.directory();
     let told = said(directory, &["tls", "issue", "--role", "gateway", "--name", "gw-a", "--valid", "30d"]);
     assert!(told.contains("roadstead gateway --cluster-ca ./roadstead-tls/ca.pem"), "{told}");
     assert_eq!((mode(&authority.file("gw-a.pem")), mode(&authority.file("gw-a.key"))), (0o644, 0o600));
@@ -123,7 +96,7 @@ fn an_authority_key_must_match_its_certificate() {
     let authority = Authority::new();
     let other = Authority::new();
     std::fs::copy(other.file("ca.pem"), authority.file("ca.pem")).unwrap();
-    let (code, told) = refused(command(authority.0.path(), &["tls", "issue", "--role", "node"]));
+    let (code, told) = refused(command(authority.directory(), &["tls", "issue", "--role", "node"]));
     assert_eq!(code, Some(1), "{told}");
     assert!(told.contains("the two files belong to different authorities"), "{told}");
     assert!(!authority.file("node.pem").exists() && !authority.file("node.key").exists());
@@ -173,26 +146,26 @@ async fn start_server(identity: Identity) -> SocketAddr {
 /// Calls the server with this identity, expecting it to have `role`, and returns the status.
 async fn call(address: SocketAddr, identity: Identity, role: ProcessRole) -> Code {
     let channel = Dialer::new(Some(identity)).channel(&address.to_string(), role).unwrap();
-    RaftClient::new(channel).vote(roadstead_proto::wire::pb::raft::v1::VoteRequest::default()).await.unwrap_err().code()
+    RaftClient::new(channel).vote(roadstead_rpc::pb::raft::v1::VoteRequest::default()).await.unwrap_err().code()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_valid_for_its_role_only() {
     let authority = Authority::new();
     let other = Authority::new();
-    let node = authority.identity(ProcessRole::Node);
+    let node = identity(&authority, ProcessRole::Node);
     let address = start_server(node.clone()).await;
     assert_eq!(call(address, node.clone(), ProcessRole::Node).await, Code::AlreadyExists);
     for other_role in [ProcessRole::Gateway, ProcessRole::Admin] {
         assert_eq!(
-            call(address, authority.identity(other_role), ProcessRole::Node).await,
+            call(address, identity(&authority, other_role), ProcessRole::Node).await,
             Code::PermissionDenied,
             "{other_role}"
         );
     }
     assert_eq!(call(address, node, ProcessRole::Gateway).await, Code::Unavailable, "a node is no gateway");
     assert_eq!(
-        call(address, other.identity(ProcessRole::Node), ProcessRole::Node).await,
+        call(address, identity(&other, ProcessRole::Node), ProcessRole::Node).await,
         Code::Unavailable,
         "another authority's"
     );
@@ -202,12 +175,12 @@ async fn a_certificate_is_valid_for_its_role_only() {
 async fn new_connections_use_replaced_certificates() {
     let authority = Authority::new();
     let other = Authority::new();
-    let server = authority.identity(ProcessRole::Node);
+    let server = identity(&authority, ProcessRole::Node);
     let address = start_server(server.clone()).await;
-    let client = other.identity(ProcessRole::Node);
+    let client = identity(&other, ProcessRole::Node);
     assert_eq!(call(address, client.clone(), ProcessRole::Node).await, Code::Unavailable);
-    client.replace(&authority.pem(ProcessRole::Node)).unwrap();
+    client.replace(&pem(&authority, ProcessRole::Node)).unwrap();
     assert_eq!(call(address, client.clone(), ProcessRole::Node).await, Code::AlreadyExists, "the client's");
-    server.replace(&other.pem(ProcessRole::Node)).unwrap();
+    server.replace(&pem(&other, ProcessRole::Node)).unwrap();
     assert_eq!(call(address, client, ProcessRole::Node).await, Code::Unavailable, "the server's");
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use roadstead_loadtest::registry::{Authority, Config, Kind, Protocol, Tls};
 
-use crate::process::{Roadstead, refused};
 use crate::proxy::Proxy;
 use crate::world::{TAG, World};
+use roadstead_testkit::{Roadstead, refused};
 
 /// A world whose upstream uses TLS. Its authority is in `ca.pem`.
 async fn over_tls(adjust: impl FnOnce(&mut Tls)) -> World {

@@ -1,7 +1,7 @@
 //! Invalid usage and configuration: exit code 64, an error message, and no changes.
 
-use crate::process::{Roadstead, command, refused};
 use crate::world::World;
+use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_flags_are_refused_with_an_explanation() {

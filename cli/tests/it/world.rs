@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Once;
 
 use reqwest::{Client, Method, RequestBuilder, Response};
 use roadstead_loadtest::content::digest_of;
@@ -10,7 +9,7 @@ use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Upstream};
 use tempfile::TempDir;
 
-use crate::process::{Roadstead, TIMEOUT, command};
+use roadstead_testkit::{Roadstead, TIMEOUT, command, http_client};
 
 pub(crate) const REPOSITORY: &str = "library/demo";
 pub(crate) const TAG: &str = "1";
@@ -37,7 +36,7 @@ impl World {
         let upstream = Upstream::start(config).await.unwrap();
         let image = Image::builder(1).layers(&[LAYER_SIZE]).build();
         upstream.push(REPOSITORY, TAG, &image);
-        Self { upstream, image, client: client(), directory: tempfile::tempdir().unwrap() }
+        Self { upstream, image, client: http_client(), directory: tempfile::tempdir().unwrap() }
     }
 
     /// A path in this world's directory, which is the working directory of its processes.
@@ -124,11 +123,4 @@ impl World {
     pub(crate) async fn status(&self, url: &str) -> u16 {
         self.client.get(url).send().await.unwrap().status().as_u16()
     }
-}
-
-/// A client that follows no redirects and uses no proxy.
-fn client() -> Client {
-    static PROVIDER: Once = Once::new();
-    PROVIDER.call_once(|| rustls::crypto::ring::default_provider().install_default().unwrap());
-    Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap()
 }

@@ -88,105 +88,25 @@ ENDPOINTS: List[Endpoint] = [
         {"keep_n_days_after_download": 90},
     ),
     ("P delete", lambda c: c.delete_cleanup_policy(1), "DELETE", f"{GROUP}/cleanup/policy", None),
-    ("G1", lambda c: c.list_groups(), "GET", "/api/v1/groups?per_page=100", None),
-    ("G2", lambda c: c.create_group("a/b"), "POST", "/api/v1/groups", {"path": "a/b"}),
-    ("G4", lambda c: c.delete_group("a/b"), "DELETE", "/api/v1/groups/a%2Fb", None),
-    ("W1", lambda c: c.whoami(), "GET", "/api/v1/whoami", None),
-    ("VR1", lambda c: c.list_registry_settings(1), "GET", "/api/v1/registries?per_page=100&group_id=1", None),
-    ("VR2", lambda c: c.get_registry_settings(7), "GET", "/api/v1/registries/7", None),
+    ("v1 get", lambda c: c.v1("images").get(search="alp", page=2), "GET", "/api/v1/images?search=alp&page=2", None),
+    ("v1 delete", lambda c: c.v1("groups", "a/b").delete(), "DELETE", "/api/v1/groups/a%2Fb", None),
     (
-        "VR3",
-        lambda c: c.update_registry_settings(7, False),
-        "PATCH",
-        "/api/v1/registries/7",
-        {"anonymous_pull": False},
-    ),
-    ("VU1", lambda c: c.list_upstream_settings(), "GET", "/api/v1/upstreams?per_page=100", None),
-    ("VU2", lambda c: c.get_upstream_settings(3), "GET", "/api/v1/upstreams/3", None),
-    (
-        "VU3",
-        lambda c: c.update_upstream_settings(3, on_error="next", rules=[]),
-        "PATCH",
-        "/api/v1/upstreams/3",
-        {"on_error": "next", "rules": []},
-    ),
-    (
-        "VU4",
-        lambda c: c.create_upstream_with_settings(7, "https://quay.io", "quay", rules=[{"effect": "deny", "image": "**"}]),
-        "POST",
-        "/api/v1/registries/7/upstreams",
-        {"url": "https://quay.io", "name": "quay", "rules": [{"effect": "deny", "image": "**"}]},
-    ),
-    (
-        "VU5",
-        lambda c: c.share_upstream(7, 3),
-        "POST",
-        "/api/v1/registry_upstreams",
-        {"registry_id": 7, "upstream_id": 3},
-    ),
-    ("RU1", lambda c: c.list_upstream_rules(3), "GET", "/api/v1/upstreams/3/rules", None),
-    (
-        "RU2",
-        lambda c: c.replace_upstream_rules(3, [{"effect": "deny", "image": "**"}]),
-        "PUT",
-        "/api/v1/upstreams/3/rules",
-        {"rules": [{"effect": "deny", "image": "**"}]},
-    ),
-    ("T1", lambda c: c.list_tokens("a/b"), "GET", "/api/v1/tokens?per_page=100&group_id=a%2Fb", None),
-    (
-        "T2",
-        lambda c: c.create_token("ci", 1, "reader", expires_at=datetime(2030, 1, 2, 3, tzinfo=timezone.utc)),
+        "v1 post",
+        lambda c: c.v1("tokens").post(name="ci", role=None, expires_at=datetime(2030, 1, 2, 3, tzinfo=timezone.utc)),
         "POST",
         "/api/v1/tokens",
-        {"name": "ci", "group_id": 1, "role": "reader", "expires_at": "2030-01-02T03:00:00.000Z"},
+        {"name": "ci", "expires_at": "2030-01-02T03:00:00.000Z"},
     ),
-    ("T3", lambda c: c.delete_token(5), "DELETE", "/api/v1/tokens/5", None),
-    ("T4", lambda c: c.create_login_token(), "POST", "/api/v1/login_tokens", {}),
-    ("T5", lambda c: c.rotate_admin_token(), "POST", "/api/v1/admin_token", {}),
-    ("E1", lambda c: c.list_expiries(), "GET", "/api/v1/expiries?per_page=100", None),
+    ("v1 put", lambda c: c.v1("upstreams", 3, "rules").put(rules=[]), "PUT", "/api/v1/upstreams/3/rules", {"rules": []}),
+    ("v1 patch", lambda c: c.v1("upstreams", 3).patch(hardened=False), "PATCH", "/api/v1/upstreams/3", {"hardened": False}),
     (
-        "X1",
-        lambda c: c.explain(7, "library/alpine:3.20"),
-        "GET",
-        "/api/v1/explain?registry_id=7&image=library%2Falpine%3A3.20",
-        None,
-    ),
-    ("X3", lambda c: c.why("a", limit=1), "GET", "/api/v1/why?text=a&limit=1", None),
-    ("X2", lambda c: c.pulled(7, "a", since_ms=5), "GET", "/api/v1/pulled?registry_id=7&image=a&since_ms=5", None),
-    ("ST1", lambda c: c.storage(group_by="image"), "GET", "/api/v1/storage?group_by=image", None),
-    ("IM1", lambda c: c.images(search="alp", page=2), "GET", "/api/v1/images?search=alp&page=2", None),
-    ("IM2", lambda c: c.image(7, "library/alpine"), "GET", "/api/v1/registries/7/image?image=library%2Falpine", None),
-    ("IM3", lambda c: c.purge_image(3, "a"), "POST", "/api/v1/upstreams/3/purge_image", {"image": "a"}),
-    (
-        "IM3 of a tag",
-        lambda c: c.purge_image(3, "a", "1"),
-        "POST",
-        "/api/v1/upstreams/3/purge_image",
-        {"image": "a", "reference": "1"},
-    ),
-    ("AC1", lambda c: c.activity(), "GET", "/api/v1/activity", None),
-    ("CL1", lambda c: c.cluster(), "GET", "/api/v1/cluster", None),
-    (
-        "L1",
-        lambda c: list(c.iterate_audit(start=date(2030, 1, 2), principal="ci")),
+        "v1 iterate",
+        lambda c: list(c.v1("audit").iterate(from_=date(2030, 1, 2), principal="ci")),
         "GET",
         "/api/v1/audit?per_page=100&from=2030-01-02&principal=ci",
         None,
     ),
-    (
-        "L2",
-        lambda c: c.list_usage(end="2030-01-02", group_by="day"),
-        "GET",
-        "/api/v1/usage?per_page=100&to=2030-01-02&group_by=day",
-        None,
-    ),
-    (
-        "L2 as CSV",
-        lambda c: c.usage_csv(start=datetime(2030, 1, 2, 3, tzinfo=timezone.utc)),
-        "GET",
-        "/api/v1/usage?from=2030-01-02&format=csv",
-        None,
-    ),
+    ("v1 csv", lambda c: c.v1("usage").csv(from_="2030-01-02"), "GET", "/api/v1/usage?from=2030-01-02&format=csv", None),
     ("request", lambda c: c.request("GET", "/api/v1/signing_keys"), "GET", "/api/v1/signing_keys", None),
 ]
 
@@ -215,12 +135,12 @@ class Methods(unittest.TestCase):
         self.assertEqual(server.requests[0].headers.get("Job-Token"), "glcbt-1")
         self.assertNotIn("Private-Token", server.requests[0].headers)
 
-    def test_warm_up_returns_the_last_line_of_each_image(self) -> None:
+    def test_long_work_returns_its_lines(self) -> None:
         line = {"image": "a", "digest": None, "bytes": 0, "stored_bytes": 0, "is_complete": False, "error": None}
         results = [{**line, "is_complete": True}, {**line, "image": "b", "error": "no upstream of the registry has it"}]
         body = b"".join(json.dumps(one).encode() + b"\n" for one in [line, *results])
         with FakeServer(Reply(200, body)) as server:
-            self.assertEqual(server.client().warm_up(7, ["a", "b"]), results)
+            self.assertEqual(server.client().v1("registries", 7, "warm_up").run(images=["a", "b"]), [line, *results])
         (request,) = server.requests
         self.assertEqual((request.path, request.body), ("/api/v1/registries/7/warm_up", {"images": ["a", "b"]}))
 

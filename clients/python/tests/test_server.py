@@ -73,7 +73,7 @@ class RealServer(unittest.TestCase):
         self.assertEqual([upstream["name"] for upstream in self.client.list_group_upstreams(self.group)], ["renamed"])
 
     def test_cache(self) -> None:
-        self.client.update_registry_settings(self.registry_id, anonymous_pull=True)
+        self.client.v1("registries", self.registry_id).patch(anonymous_pull=True)
         manifest = Reply(body={"schemaVersion": 2, "manifests": []})
         with FakeServer(*[manifest] * 3) as server:
             try:
@@ -114,26 +114,26 @@ class RealServer(unittest.TestCase):
         with self.assertRaises(NotFound):
             self.client.get_cleanup_policy(self.group)
 
-    def test_additions(self) -> None:
-        self.assertEqual(self.client.whoami()["role"], "admin")
-        self.assertIn(self.group, [group["path"] for group in self.client.list_groups()])
-        self.assertTrue(self.client.update_registry_settings(self.registry_id, anonymous_pull=True)["anonymous_pull"])
+    def test_v1(self) -> None:
+        self.assertEqual(self.client.v1("whoami").get()["role"], "admin")
+        self.assertIn(self.group, [group["path"] for group in self.client.v1("groups").iterate()])
+        self.assertTrue(self.client.v1("registries", self.registry_id).patch(anonymous_pull=True)["anonymous_pull"])
         upstream = self.client.create_upstream(self.registry_id, URL, "first")
-        settings = self.client.update_upstream_settings(upstream["id"], validity_seconds=90, on_error="next")
-        self.assertEqual((settings["validity_seconds"], settings["on_error"]), (90, "next"))
-        rules = self.client.replace_upstream_rules(upstream["id"], [{"effect": "deny", "image": "secret/**"}])
-        self.assertEqual(self.client.list_upstream_rules(upstream["id"]), rules)
+        settings = self.client.v1("upstreams", upstream["id"]).patch(cache_validity_seconds=90, on_error="next")
+        self.assertEqual((settings["cache_validity_seconds"], settings["on_error"]), (90, "next"))
+        rules = self.client.v1("upstreams", upstream["id"], "rules").put(rules=[{"effect": "deny", "image": "secret/**"}])
+        self.assertEqual(self.client.v1("upstreams", upstream["id"], "rules").get(), rules)
         self.assertEqual((rules[0]["effect"], rules[0]["image"]), ("deny", "secret/**"))
 
     def test_tokens(self) -> None:
-        created = self.client.create_token("for a test", self.group, "reader", expires_in_seconds=600)
+        created = self.client.v1("tokens").post(name="for a test", group_id=self.group, role="reader", expires_in_seconds=600)
         self.assertIsNotNone(created["expires_at"])
         reader = VirtualRegistryClient(token=created["token"])
-        self.assertEqual(reader.whoami()["role"], "reader")
-        self.assertIn(created["id"], [token["id"] for token in self.client.list_tokens(self.group)])
-        self.client.delete_token(created["id"])
+        self.assertEqual(reader.v1("whoami").get()["role"], "reader")
+        self.assertIn(created["id"], [token["id"] for token in self.client.v1("tokens").iterate(group_id=self.group)])
+        self.client.v1("tokens", created["id"]).delete()
         with self.assertRaises(Unauthorized):
-            reader.whoami()
+            reader.v1("whoami").get()
 
 
 if __name__ == "__main__":

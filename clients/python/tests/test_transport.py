@@ -171,12 +171,12 @@ class Pages(unittest.TestCase):
         next_link = '<http://internal.example/api/v1/audit?cursor=abc&per_page=100>; rel="next"'
         link = f'{next_link}, <http://internal.example/>; rel="first"'
         with FakeServer(Reply(200, [{"at": "1"}], {"Link": link}), Reply(200, [{"at": "2"}])) as server:
-            records = list(server.client().iterate_audit(kind="pull"))
+            records = list(server.client().v1("audit").iterate(kind="pull"))
         self.assertEqual([record["at"] for record in records], ["1", "2"])
         self.assertEqual(server.paths()[1], "/api/v1/audit?per_page=100&kind=pull&cursor=abc")
         first = Reply(200, [], {"Link": '<http://internal.example/?page=1>; rel="first"'})
         with FakeServer(first) as server:
-            self.assertEqual(server.client().list_groups(), [])
+            self.assertEqual(list(server.client().v1("groups").iterate()), [])
         self.assertEqual(len(server.requests), 1)
 
     def test_audit_log_continues_from_x_looked_back_to(self) -> None:
@@ -187,14 +187,14 @@ class Pages(unittest.TestCase):
             Reply(200, [{"at": "1"}]),
         ]
         with FakeServer(*pages) as server:
-            records = list(server.client().iterate_audit(start="2029-01-01"))
+            records = list(server.client().v1("audit").iterate(from_="2029-01-01"))
         self.assertEqual([record["at"] for record in records], ["3", "2", "1"])
         path = "/api/v1/audit?per_page=100&from=2029-01-01"
         self.assertEqual(server.paths(), [path, path + "&page=2", path + "&to=2030-01-01T00%3A00%3A00.000Z"])
         with FakeServer(*[Reply(200, [], partial)] * 9) as server, self.assertRaisesRegex(ApiError, "pagination loop"):
-            list(server.client().iterate_audit())
+            list(server.client().v1("audit").iterate())
         with FakeServer(Reply(200, [], partial)) as server:
-            server.client().list_groups()
+            list(server.client().v1("groups").iterate())
         self.assertEqual(len(server.requests), 1)
 
     def test_iterator_fetches_pages_on_demand(self) -> None:

@@ -60,10 +60,10 @@ resource "roadstead_upstream" "internal" {
 }
 
 resource "roadstead_upstream" "quay" {
-  group_id         = roadstead_group.payments.id
-  name             = "quay"
-  url              = "https://quay.io"
-  validity_seconds = 3600
+  group_id               = roadstead_group.payments.id
+  name                   = "quay"
+  url                    = "https://quay.io"
+  cache_validity_seconds = 3600
 
   rules = [
     { effect = "allow", image = "prometheus/*" },

@@ -4,24 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use roadstead_proto::domain::outcome::Changed;
+use roadstead_access::authentication::first_signing_key;
+use roadstead_cache::cluster::keep_alive_reports::FleetReporter;
+use roadstead_cache::listing::Lister;
+use roadstead_cache::metadata_cache::MetadataCache;
+use roadstead_cache::upkeep::cleanup::Cleaner;
+use roadstead_cache::upkeep::store_space::SpaceManager;
+use roadstead_cache::upkeep::warm_up_schedule::WarmUpSchedule;
+use roadstead_cache::upkeep::{credential_alerts, daily_sweep, expiry_watch};
+use roadstead_proto::metadata::outcome::Changed;
+use roadstead_records::audit::AuditRetention;
+use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::downloads::FetchServices;
 use super::services::{Services, TaskInputs};
-use crate::audit::AuditRetention;
-use crate::cleanup::Cleaner;
-use crate::credential_alerts;
-use crate::expiry_watch;
-use crate::fetch::FetchContext;
-use crate::fleet::FleetReporter;
-use crate::known_repositories;
-use crate::listing::Lister;
-use crate::metadata_cache::MetadataCache;
-use crate::space::SpaceManager;
-use crate::startup_tasks;
-use crate::sweep;
-use crate::warm_up_schedule::WarmUpSchedule;
 
 /// Starts all tasks. They run until `stop`.
 pub(super) fn start(
@@ -31,7 +29,7 @@ pub(super) fn start(
     stop: &CancellationToken,
 ) -> TaskTracker {
     let Services { meta, keyring, clock_check, fetch, .. } = services;
-    let FetchContext { session, snapshots, recorder, clock, metadata, .. } = fetch;
+    let FetchServices { session, snapshots, recorder, clock, metadata, .. } = fetch;
     let tasks = TaskTracker::new();
     // Boxed, so that tokio's task code is compiled only once for all of them.
     let spawn = |task: BoxFuture<'static, ()>| drop(tasks.spawn(task));
@@ -39,16 +37,19 @@ pub(super) fn start(
     // Stay in step with the metadata.
     spawn(Box::pin(Arc::clone(session).keep_alive(Arc::new(fleet_reporter(services)), stop.clone())));
     spawn(Box::pin(Arc::clone(snapshots).watch(update_caches(Arc::clone(metadata), lister), stop.clone())));
-    spawn(Box::pin(Arc::clone(&services.usage).run(Arc::clone(meta), stop.clone())));
+    spawn(Box::pin(Arc::clone(&services.usage).run(stop.clone())));
     spawn(Box::pin(Arc::clone(recorder).run(stop.clone())));
 
     // Work that is done once.
-    spawn(Box::pin(startup_tasks::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring), stop.clone())));
+    spawn(Box::pin(first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring), stop.clone())));
     spawn(Box::pin(load_known_repositories(services, stop.clone())));
 
     // Record and report.
     spawn(Box::pin(Arc::clone(&services.stories).run(stop.clone())));
-    spawn(Box::pin(inputs.audit_tasks.run(Arc::clone(meta), stop.clone())));
+    // The statistics stop after the audit log, whose writer counts the last requests.
+    let counted = CancellationToken::new();
+    spawn(Box::pin(inputs.audit_tasks.run(stop.clone(), counted.clone())));
+    spawn(Box::pin(Arc::clone(&services.statistics).run(counted)));
     spawn(Box::pin(credential_alerts::run(
         inputs.refusals,
         Arc::clone(&services.audit),
@@ -64,7 +65,7 @@ pub(super) fn start(
     spawn(Box::pin(Arc::clone(clock_check).run(stop.clone())));
 
     // Remove and add content.
-    spawn(Box::pin(sweep::run(Arc::clone(meta), Arc::clone(clock_check), stop.clone())));
+    spawn(Box::pin(daily_sweep::run(Arc::clone(meta), Arc::clone(clock_check), stop.clone())));
     spawn(Box::pin(cleaner(services).run(stop.clone())));
     spawn(Box::pin(space_manager(services, inputs.audit_retention).run(stop.clone())));
     spawn(Box::pin(warm_up_schedule(services).run(stop.clone())));
@@ -97,12 +98,13 @@ fn load_known_repositories(services: &Services, stop: CancellationToken) -> impl
 }
 
 fn fleet_reporter(services: &Services) -> FleetReporter {
-    let FetchContext { metadata, client, metrics, objects, dialer, .. } = services.fetch.clone();
+    let FetchServices { metadata, client, metrics, objects, dialer, .. } = services.fetch.clone();
     FleetReporter {
         metadata,
         client,
-        metrics,
-        clock: Arc::clone(&services.clock_check.clock),
+        metrics: metrics.cluster,
+        load: metrics.load,
+        clock: Arc::clone(&services.fetch.clock),
         draining: services.health.draining().clone(),
         objects,
         identity: dialer.identity().cloned(),
@@ -116,14 +118,14 @@ fn cleaner(services: &Services) -> Cleaner {
         usage: Arc::clone(&services.usage),
         audit: Arc::clone(&services.audit),
         clock_check: Arc::clone(&services.clock_check),
-        metrics: services.fetch.metrics.clone(),
+        metrics: services.fetch.metrics.space.clone(),
         objects: Arc::clone(&services.fetch.objects),
         entries_per_group: services.config.limits.entries_per_group,
     }
 }
 
 fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {
-    let FetchContext { store, objects, session, snapshots, metrics, .. } = services.fetch.clone();
+    let FetchServices { store, objects, session, snapshots, metrics, .. } = services.fetch.clone();
     SpaceManager {
         audit,
         meta: Arc::clone(&services.meta),
@@ -131,7 +133,7 @@ fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {
         objects,
         session,
         snapshots,
-        metrics,
+        metrics: metrics.space,
         scrubber: Arc::clone(&services.scrubber),
         settings: services.config.space.clone(),
         url_expiry: services.config.redirects.as_ref().map_or(Duration::ZERO, |redirects| redirects.expiry),
@@ -139,6 +141,6 @@ fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {
 }
 
 fn warm_up_schedule(services: &Services) -> WarmUpSchedule {
-    let FetchContext { session, snapshots, metrics, .. } = services.fetch.clone();
-    WarmUpSchedule { warm_up: Arc::clone(&services.warm_up), session, snapshots, metrics }
+    let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
+    WarmUpSchedule { warm_up: Arc::clone(&services.warm_up), session, snapshots, metrics: metrics.registries }
 }

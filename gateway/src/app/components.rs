@@ -3,18 +3,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use roadstead_base::http_exchange::HttpExchange;
+use roadstead_base::http_server::ServerCertificate;
+use roadstead_base::metadata::GrpcMeta;
+use roadstead_base::secrets::encryption::Keyring;
+use roadstead_base::telemetry::{Telemetry, TelemetryError};
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::meta::{Leases, MetaError, MetaStore};
-use roadstead_proto::rpc::Dialer;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
+use roadstead_rpc::Dialer;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::object::Segments;
-
-use crate::meta::GrpcMeta;
-use crate::seal::Keyring;
-use crate::server::ServerCertificate;
-use crate::telemetry::{Telemetry, TelemetryError};
-use crate::upstream::HttpExchange;
 
 /// The services that a gateway uses.
 pub struct Components {

@@ -1,18 +1,10 @@
 //! A gateway: its listeners, its background tasks and the order of its shutdown.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `mod.rs` | the listeners, and the order of the shutdown (drain) |
-//! | `components` | what a gateway is given at its start, and why a start fails |
-//! | `services` | creates the parts that handlers and tasks share; memory for all downloads |
-//! | `background_tasks` | which tasks run in the background |
-//! | `public_handler` | creates the handlers of the public listener; which one answers a request |
-//! | `provider_sign_in` | sign-in by OpenID Connect, as the web interface uses it |
-//! | `web_interface` | what the web interface is given; which requests it answers |
-//! | `web_sessions` | audit records of sign-ins to the web interface; sign-outs |
 
+mod api_services;
 mod background_tasks;
 mod components;
+mod downloads;
+mod metrics;
 mod provider_sign_in;
 mod public_handler;
 mod services;
@@ -26,9 +18,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use roadstead_proto::domain::limits;
-use roadstead_proto::rpc::{Connection, Guard, listen};
-use roadstead_proto::wire::pb::peer::v1::peer_server::PeerServer;
+use roadstead_proto::limits;
+use roadstead_rpc::pb::peer::v1::peer_server::PeerServer;
+use roadstead_rpc::{Connection, Guard, listen};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -41,13 +33,13 @@ pub use self::provider_sign_in::ProviderSignIn;
 use self::public_handler::PublicHandler;
 use self::services::{Services, TaskInputs};
 pub use self::web_interface::Backend;
-use crate::auth::challenge::PublicUrl;
-use crate::client_address::TrustedProxies;
-use crate::config::Config;
-use crate::fetch::peer_service::PeerService;
 use crate::health;
-use crate::load::Load;
-use crate::server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
+use roadstead_access::authentication::challenge::PublicUrl;
+use roadstead_base::config::Config;
+use roadstead_base::headers::client_address::TrustedProxies;
+use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
+use roadstead_base::metrics::load::Load;
+use roadstead_cache::fetch::peer_service::PeerService;
 pub use web_sessions::WebSessions;
 
 pub struct Gateway {
@@ -130,7 +122,7 @@ impl Gateway {
         let peers_stop = CancellationToken::new();
         let peers = peers.map(|incoming| serve_peers(&services, incoming, peers_stop.clone()));
         let admin_stop = CancellationToken::new();
-        let admin = tokio::spawn(server::serve(
+        let admin = tokio::spawn(http_server::serve(
             admin,
             ListenerTransport { certificate: certificate.clone(), proxies: None },
             Arc::new(health::AdminHandler::new(health)),
@@ -156,8 +148,9 @@ impl Gateway {
             deadline
         };
         let transport = ListenerTransport { certificate, proxies: TrustedProxies::of(&config.trusted_proxies) };
-        let load = fetch.metrics.load().clone();
-        let served = server::serve(listener, transport, Arc::new(public), load, closed.clone(), config.drain_timeout);
+        let load = fetch.metrics.load.clone();
+        let served =
+            http_server::serve(listener, transport, Arc::new(public), load, closed.clone(), config.drain_timeout);
         let ((), deadline) = tokio::join!(served, drain);
 
         // Wait for downloads, then for the gateways that follow them. A gateway that takes a download over is notified on the peer
@@ -189,7 +182,12 @@ impl Gateway {
 /// Serves other gateways until `stop`.
 fn serve_peers(services: &Services, incoming: Incoming, stop: CancellationToken) -> JoinHandle<()> {
     let identity = services.fetch.dialer.identity();
-    let service = PeerService::new(&services.fetch, Arc::clone(services.blobs.fills()), Guard::of(identity));
+    let service = PeerService {
+        downloads: Arc::clone(&services.blobs.downloads),
+        session: Arc::clone(&services.fetch.session),
+        tasks: services.fetch.tasks.clone(),
+        guard: Guard::of(identity),
+    };
     let incoming = listen::accept(incoming, identity.cloned(), CancellationToken::new());
     let router = listen::server().add_service(PeerServer::new(service));
     tokio::spawn(async move {

@@ -4,19 +4,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
+use roadstead_access::authentication::jwt;
+use roadstead_access::identity_providers::code_flow::{Attempt, CodeFlow, SignInError};
+use roadstead_base::headers::client_address::ClientNetwork;
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
+use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
 use tracing::{info, warn};
 use url::Url;
 
 use super::services::Services;
-use crate::auth::jobs::code_flow::{Attempt, CodeFlow, SignInError};
-use crate::auth::jwt;
-use crate::client_address::ClientNetwork;
-use crate::concurrency::ConcurrencyLimits;
-use crate::meta::configuration_watch::Snapshots;
-use crate::refused_sign_ins::RefusedSignIns;
 
 /// One client must not take all requests to the provider's token endpoint.
 const SIGN_INS_OF_A_CLIENT_MAX: usize = 2;

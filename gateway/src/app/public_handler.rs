@@ -1,44 +1,27 @@
 //! Creates the handlers of the public listener, and decides which one answers a request.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
 use axum::response::Response;
-use roadstead_proto::domain::limits;
+use roadstead_access::authentication::challenge::{PublicUrl, TOKEN_PATH};
+use roadstead_api_server::Api;
+use roadstead_base::headers::client_address::TrustedProxies;
+use roadstead_base::headers::loop_detection::{self, ClusterNames, LoopDetected};
+use roadstead_base::http_server::{IncomingRequest, RequestHandler};
+use roadstead_base::oci::pull_path::ApiBase;
+use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::listing::Lister;
+use roadstead_cache::shared_layers::SharedContent;
 
+use super::api_services::api_services;
+use super::downloads::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
-use crate::address::ApiBase;
-use crate::adoption::tag_lists::TagLists;
-use crate::auth::challenge::{PublicUrl, TOKEN_PATH};
-use crate::client_address::TrustedProxies;
-use crate::concurrency::ConcurrencyLimits;
-use crate::fetch::FetchContext;
-use crate::fetch::prefetch::Prefetcher;
 use crate::health;
-use crate::listing::Lister;
-use crate::loop_detection::{self, ClusterNames, LoopDetected};
-use crate::manage::file_sha1::FileSha1s;
-use crate::manage::kept_counts::KeptCounts;
-use crate::manage::{Api, Manage};
 use crate::pull::{PullAuthorizer, Puller, UnfinishedRequests};
-use crate::server::{IncomingRequest, RequestHandler};
-use crate::shared_content::SharedContent;
 use crate::token_endpoint::TokenEndpoint;
-
-/// Concurrent counts of the stored objects. Each reads them all, which takes processor time from pulls.
-const STORAGE_COUNTS_MAX: usize = 4;
-const STORAGE_COUNTS_OF_A_GROUP_MAX: usize = 2;
-/// How long the images of a small cache are kept: one page requests them several times.
-const SMALL_LISTING_KEPT: Duration = Duration::from_secs(1);
-/// Concurrent searches for stories. Each may read them all.
-const STORY_SEARCHES_MAX: usize = 4;
-/// Concurrent reports on the daily usage. Each holds some weeks of it in memory.
-const USAGE_REPORTS_MAX: usize = 4;
-const USAGE_REPORTS_OF_A_GROUP_MAX: usize = 2;
 
 /// Handles requests on the public listener. Pulls do not go through a router, which would cost as much as a pull from
 /// memory; their paths have a parser of their own. Unknown paths also get a registry's error response, which clients
@@ -58,7 +41,7 @@ impl PublicHandler {
         Self {
             puller: Arc::new(puller(services)),
             token_endpoint: Arc::new(token_endpoint(services)),
-            api: Api::new(Arc::new(manage(services))),
+            api: Api::new(api_services(services)),
             pages: None,
             probes: health::probes(Arc::clone(&services.health)),
             proxies: TrustedProxies::of(&services.config.trusted_proxies),
@@ -69,7 +52,7 @@ impl PublicHandler {
 
 fn puller(services: &Services) -> Puller {
     let Services { config, fetch, .. } = services;
-    let FetchContext { client, metadata, snapshots, clock, metrics, .. } = fetch.clone();
+    let FetchServices { client, metadata, snapshots, clock, metrics, .. } = fetch.clone();
     Puller {
         refused_sign_ins: Arc::clone(&services.refused_sign_ins),
         audit: Arc::clone(&services.audit),
@@ -87,12 +70,22 @@ fn puller(services: &Services) -> Puller {
         lister: Arc::new(Lister::new(client, metadata, Arc::clone(&clock), Arc::clone(&services.resolver))),
         resolver: Arc::clone(&services.resolver),
         blobs: Arc::clone(&services.blobs),
-        prefetcher: config
-            .prefetch
-            .map(|settings| Prefetcher::new(fetch, Arc::clone(services.blobs.fills()), settings)),
+        prefetcher: config.prefetch.map(|settings| {
+            let FetchServices { client, metadata, clock, tasks, .. } = fetch.clone();
+            Prefetcher::new(
+                Arc::clone(&services.blobs.downloads),
+                client,
+                metadata,
+                clock,
+                metrics.prefetches.clone(),
+                tasks,
+                settings,
+            )
+        }),
         shared: SharedContent::new(Arc::clone(&services.warm_up), clock),
         usage: Arc::clone(&services.usage),
-        metrics,
+        metrics: metrics.pulls,
+        registry_metrics: metrics.registries,
         redirects: config.redirects.clone(),
     }
 }
@@ -108,54 +101,6 @@ fn token_endpoint(services: &Services) -> TokenEndpoint {
         clock: Arc::clone(&services.fetch.clock),
         anonymous_pull: services.config.anonymous_pull,
         mirror_registry: services.config.mirror_registry,
-    }
-}
-
-fn manage(services: &Services) -> Manage {
-    let config = &services.config;
-    let FetchContext { session, snapshots, clock, client, objects, store, .. } = services.fetch.clone();
-    let usage_reports = ConcurrencyLimits::new(USAGE_REPORTS_MAX, USAGE_REPORTS_OF_A_GROUP_MAX);
-    let storage_counts = ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX);
-    Manage {
-        adoption_reports: KeptCounts::new(usage_reports.clone(), Duration::ZERO),
-        usage_reports,
-        daily_usage: Arc::clone(&services.daily_usage),
-        hardened_tags: TagLists::new(Arc::clone(&client), Arc::clone(&clock)),
-        gitlab_change: tokio::sync::Mutex::default(),
-        scrubber: Arc::clone(&services.scrubber),
-        expiries: services.expiries.clone(),
-        warm_up: Arc::clone(&services.warm_up),
-        draining: services.health.draining().clone(),
-        refused_sign_ins: Arc::clone(&services.refused_sign_ins),
-        audit: Arc::clone(&services.audit),
-        audit_reader: Arc::clone(&services.audit_reader),
-        recent_pulls: Arc::clone(&services.recent_pulls),
-        blobs: Arc::clone(&services.blobs),
-        nodes: services.nodes.clone(),
-        failures: Arc::clone(&services.failures),
-        stories: Arc::clone(&services.stories),
-        story_searches: ConcurrencyLimits::new(STORY_SEARCHES_MAX, 1),
-        session,
-        meta: Arc::clone(&services.meta),
-        snapshots,
-        authenticator: Arc::clone(&services.authenticator),
-        usage: Arc::clone(&services.usage),
-        clock,
-        keyring: Arc::clone(&services.keyring),
-        client,
-        resolver: Arc::clone(&services.resolver),
-        anonymous_pull: config.anonymous_pull,
-        mirror_registry: config.mirror_registry,
-        public_url: PublicUrl::new(config.public_url.clone()),
-        limits: config.limits,
-        own_secrets: config.own_secrets.clone(),
-        region: config.region.clone(),
-        objects,
-        file_sha1s: FileSha1s::new(Arc::clone(&services.meta), store, config.region.clone()),
-        changes: AtomicU64::new(0),
-        image_listings: KeptCounts::new(storage_counts.clone(), SMALL_LISTING_KEPT),
-        storage_counts,
-        connection_tests: ConcurrencyLimits::new(limits::CONNECTION_TESTS_MAX, limits::CONNECTION_TESTS_OF_A_GROUP_MAX),
     }
 }
 

@@ -2,53 +2,53 @@
 
 use std::sync::Arc;
 
+use roadstead_access::authentication::Authenticator;
+use roadstead_access::identity_providers::Jobs;
+use roadstead_access::identity_providers::code_flow::CodeFlow;
+use roadstead_base::config::Config;
+use roadstead_base::http_exchange::HttpExchange;
+use roadstead_base::metadata::GrpcMeta;
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_base::reference_clock::ReferenceClock;
+use roadstead_base::secrets::encryption::Keyring;
+use roadstead_base::telemetry::expiry::Expiries;
+use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::cluster::keep_alive_reports::stagger;
+use roadstead_cache::cluster::leases::Session;
+use roadstead_cache::fetch::blobs::Blobs;
+use roadstead_cache::fetch::manifests::ManifestMemory;
+use roadstead_cache::fetch::other_regions::Regions;
+use roadstead_cache::fetch::record::Recorder;
+use roadstead_cache::fetch::spool::SpoolSpace;
+use roadstead_cache::metadata_cache::MetadataCache;
+use roadstead_cache::resolve::Resolver;
+use roadstead_cache::stored_objects::StoredObjects;
+use roadstead_cache::upkeep::store_space::Scrubber;
+use roadstead_cache::warm_up::WarmUp;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::fleet::Registration;
-use roadstead_proto::meta::MetaStore;
-use roadstead_storage::floor::FreeSpaceFloor;
+use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::metadata::fleet::Registration;
+use roadstead_records::audit::log::AuditLog;
+use roadstead_records::audit::read::AuditReader;
+use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
+use roadstead_records::audit::segment::SegmentFormat;
+use roadstead_records::audit::{self, AuditRetention, AuditSpace, AuditStorage, AuditTasks};
+use roadstead_records::statistics::{ClientRequestCounter, RecentPulls, Statistics, UsageLog};
+use roadstead_records::story::StoryLog;
+use roadstead_storage::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::authentication::refused_password_backoff::RefusedCredentials;
+use roadstead_upstream::health::cluster_failures::ClusterFailures;
+use roadstead_upstream::transport::loop_header::NamedExchange;
+use roadstead_upstream::transport::observed_exchange::ObservedExchange;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::task::TaskTracker;
 
 use super::components::{Components, StartError};
-use crate::audit::daily::DailyUsage;
-use crate::audit::log::AuditLog;
-use crate::audit::read::AuditReader;
-use crate::audit::recent::RecentPulls;
-use crate::audit::segment::SegmentFormat;
-use crate::audit::{self, AuditRetention, AuditRoom, AuditStorage, AuditTasks};
-use crate::auth::Authenticator;
-use crate::auth::jobs::Jobs;
-use crate::auth::jobs::code_flow::CodeFlow;
-use crate::clock::GatewayClock;
-use crate::clock_check::ClockCheck;
-use crate::cluster_failures::ClusterFailures;
-use crate::config::Config;
-use crate::expiry::Expiries;
-use crate::fetch::FetchContext;
-use crate::fetch::blobs::Blobs;
-use crate::fetch::fill::spool::SpoolSpace;
-use crate::fetch::record::Recorder;
-use crate::fetch::region::Regions;
-use crate::fleet::stagger;
+use super::downloads::FetchServices;
+use super::metrics::Metrics;
 use crate::health::Health;
-use crate::lease::Session;
-use crate::meta::GrpcMeta;
-use crate::meta::configuration_watch::Snapshots;
-use crate::metadata_cache::MetadataCache;
-use crate::metrics::Metrics;
-use crate::refused_sign_ins::RefusedSignIns;
-use crate::resolve::Resolver;
-use crate::seal::Keyring;
-use crate::space::Scrubber;
-use crate::stored_objects::StoredObjects;
-use crate::story::StoryLog;
-use crate::upstream::credential_guard::RefusedCredentials;
-use crate::upstream::named_exchange::NamedExchange;
-use crate::upstream::observed_exchange::ObservedExchange;
-use crate::upstream::{HttpExchange, UpstreamClient};
-use crate::usage::UsageLog;
-use crate::warm_up::WarmUp;
 
 /// Memory for all spools together, including the windows and batches of large ones.
 const SPOOL_MEMORY_TOTAL: u64 = 64 * 1024 * 1024;
@@ -57,7 +57,7 @@ const SPOOL_MEMORY_TOTAL: u64 = 64 * 1024 * 1024;
 pub(super) struct Services {
     pub(super) config: Config,
     /// The store, the metadata in memory, the client for upstreams, and the clock.
-    pub(super) fetch: FetchContext,
+    pub(super) fetch: FetchServices,
     pub(super) meta: Arc<dyn MetaStore>,
     pub(super) nodes: Option<GrpcMeta>,
     pub(super) keyring: Arc<Keyring>,
@@ -74,7 +74,7 @@ pub(super) struct Services {
     pub(super) resolver: Arc<Resolver>,
     pub(super) blobs: Arc<Blobs>,
     pub(super) usage: Arc<UsageLog>,
-    pub(super) daily_usage: Arc<DailyUsage>,
+    pub(super) statistics: Arc<Statistics>,
     pub(super) recent_pulls: Arc<RecentPulls>,
     pub(super) warm_up: Arc<WarmUp>,
     pub(super) scrubber: Arc<Scrubber>,
@@ -93,12 +93,14 @@ type Refusals = UnboundedReceiver<RefusedCredentials>;
 impl Services {
     pub(super) async fn load(config: Config, components: Components) -> Result<(Self, TaskInputs), StartError> {
         // The configuration, and all that fetches content.
-        let clock = Arc::new(GatewayClock::new(Arc::clone(&components.clock)));
-        let (fetch, refusals) = fetch_context(&config, &components, &clock).await?;
+        let clock = Arc::new(ReferenceClock::new(Arc::clone(&components.clock)));
+        let metrics = Metrics::new(&components.telemetry.meter());
+        let statistics = Arc::new(Statistics::new(Arc::clone(&components.meta), metrics.audit.clone()));
+        let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
         let Components { meta, nodes, segments, identities, keyring, telemetry, .. } = components;
-        let resolver = Arc::new(Resolver::new(&fetch));
-        let blobs = Arc::new(Blobs::new(&fetch, Arc::clone(&meta), spool_space(&config)?));
-        let usage = Arc::new(UsageLog::new(Arc::clone(&fetch.clock), config.region.clone()));
+        let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
+        let blobs = Arc::new(fetch.blobs(Arc::clone(&meta), spool_space(&config)?));
+        let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
             resolver: Arc::clone(&resolver),
             blobs: Arc::clone(&blobs),
@@ -118,12 +120,19 @@ impl Services {
         });
 
         // What the gateway records and reports.
-        let (audit_tasks, audit_reader, audit_retention) = open_audit(&config, &fetch, segments, &keyring, &clock)?;
+        let recent_pulls = Arc::default();
+        let counter = ClientRequestCounter::new(
+            Arc::clone(&statistics),
+            Arc::clone(&recent_pulls),
+            fetch.metrics.registries.clone(),
+        );
+        let (audit_tasks, audit_reader, audit_retention) =
+            open_audit(&config, &fetch, counter, segments, &keyring, &clock)?;
         let audit = Arc::clone(&audit_retention.log);
         let name = config.gateway.0.clone();
         let failures = ClusterFailures::new(name, Arc::clone(&fetch.client), Arc::clone(&fetch.clock));
         let stories = Arc::new(story_log(&config, &fetch, &meta));
-        let clock_check = Arc::new(clock_check(&fetch, &meta, clock));
+        let clock_check = Arc::new(clock_check(&fetch, clock));
         let expiries = telemetry.expiries().clone();
         let identity = fetch.dialer.identity().cloned();
         let health = Health::new(
@@ -158,8 +167,8 @@ impl Services {
             resolver,
             blobs,
             usage,
-            daily_usage: audit_tasks.daily_usage(),
-            recent_pulls: audit_tasks.recent_pulls(),
+            statistics,
+            recent_pulls,
             warm_up,
             scrubber,
         };
@@ -177,13 +186,14 @@ fn sign_in(
     (Authenticator::new(jobs), client.map(|client| Arc::new(CodeFlow::new(client, identities, Arc::clone(clock)))))
 }
 
-async fn fetch_context(
+async fn fetch_services(
     config: &Config,
     components: &Components,
-    gateway_clock: &Arc<GatewayClock>,
-) -> Result<(FetchContext, Refusals), StartError> {
-    let clock: Arc<dyn Clock> = Arc::clone(gateway_clock) as _;
-    let metrics = Metrics::new(&components.telemetry.meter());
+    reference_clock: &Arc<ReferenceClock>,
+    metrics: Metrics,
+    statistics: Arc<Statistics>,
+) -> Result<(FetchServices, Refusals), StartError> {
+    let clock = Arc::clone(&components.clock);
     let snapshots = load_snapshots(components, &clock, &metrics).await?;
     let metadata =
         Arc::new(MetadataCache::new(Arc::clone(&components.meta), config.region.clone(), Arc::clone(&clock)));
@@ -194,7 +204,7 @@ async fn fetch_context(
         address: config.peer_address.clone().unwrap_or_default(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let session = Arc::new(Session::new(Arc::clone(&components.leases), registration));
+    let session = Arc::new(Session::new(Arc::clone(&components.leases), registration, random_number));
     let tasks = TaskTracker::new();
     let recorder = Recorder::new(
         Arc::clone(&components.store),
@@ -202,26 +212,31 @@ async fn fetch_context(
         Arc::clone(&objects),
         Arc::clone(&session),
         Arc::clone(&clock),
-        metrics.clone(),
+        metrics.downloads.clone(),
         tasks.clone(),
     );
     let inner = Arc::new(NamedExchange::new(Arc::clone(&components.exchange), components.keyring.cluster_names()));
-    let exchange = Arc::new(ObservedExchange { inner, clock: Arc::clone(gateway_clock) });
-    let (client, refusals) =
-        UpstreamClient::new(exchange, Arc::clone(&clock), metrics.clone(), config.timeouts, stagger(&config.gateway));
-    let context = FetchContext {
+    let exchange = Arc::new(ObservedExchange { inner, clock: Arc::clone(reference_clock) });
+    let count = Arc::new(move |row| statistics.add(row));
+    let (client, refusals) = UpstreamClient::new(
+        exchange,
+        Arc::clone(&clock),
+        metrics.upstreams.clone(),
+        count,
+        config.timeouts,
+        stagger(&config.gateway),
+    );
+    let context = FetchServices {
         client: Arc::new(client),
         store: Arc::clone(&components.store),
-        regions: Arc::new(Regions::new(components.regions.clone(), metrics.clone())),
+        regions: Arc::new(Regions::new(components.regions.clone(), metrics.regions.clone())),
         objects,
         metadata,
         session,
         timeouts: config.timeouts,
-        limits: config.limits,
         dialer: components.dialer.clone(),
         snapshots: Arc::new(snapshots),
         recorder: Arc::new(recorder),
-        random: random_number,
         clock,
         metrics,
         tasks,
@@ -254,42 +269,47 @@ fn spool_space(config: &Config) -> Result<SpoolSpace, StartError> {
 
 fn open_audit(
     config: &Config,
-    fetch: &FetchContext,
+    fetch: &FetchServices,
+    counter: ClientRequestCounter,
     segments: Segments,
     keyring: &Keyring,
-    clock: &Arc<GatewayClock>,
+    clock: &Arc<ReferenceClock>,
 ) -> Result<(AuditTasks, AuditReader, AuditRetention), StartError> {
-    let room = Arc::new(AuditRoom::default());
+    let space = Arc::new(AuditSpace::default());
     let storage = AuditStorage {
         dir: config.audit_dir.clone(),
         gateway: config.gateway.0.clone(),
         segments: segments.clone(),
         format: SegmentFormat::new(keyring),
-        room: Arc::clone(&room),
+        space: Arc::clone(&space),
         sequence: random_number(),
         // Images leave more free, so that they never end the log.
         floor: FreeSpaceFloor(config.min_free_bytes / 2),
     };
-    let traffic = Arc::clone(fetch.client.traffic());
-    let opened =
-        audit::open(storage, traffic, Arc::clone(&fetch.snapshots), Arc::clone(&fetch.clock), fetch.metrics.clone());
+    let opened = audit::open(
+        storage,
+        Box::new(counter),
+        Arc::clone(&fetch.snapshots),
+        Arc::clone(&fetch.clock),
+        fetch.metrics.audit.clone(),
+    );
     let (log, tasks, reader) = opened.map_err(|source| StartError::Audit { path: config.audit_dir.clone(), source })?;
     Ok((
         tasks,
         reader,
-        AuditRetention { segments, room, log, clock: Arc::clone(clock), metrics: fetch.metrics.clone() },
+        AuditRetention { segments, space, log, clock: Arc::clone(clock), metrics: fetch.metrics.audit.clone() },
     ))
 }
 
-fn story_log(config: &Config, fetch: &FetchContext, meta: &Arc<dyn MetaStore>) -> StoryLog {
-    let FetchContext { snapshots, clock, metrics, .. } = fetch.clone();
-    StoryLog::new(config.gateway.0.clone(), Arc::clone(meta), snapshots, clock, metrics)
+fn story_log(config: &Config, fetch: &FetchServices, meta: &Arc<dyn MetaStore>) -> StoryLog {
+    let FetchServices { snapshots, clock, metrics, .. } = fetch.clone();
+    StoryLog::new(config.gateway.0.clone(), Arc::clone(meta), snapshots, clock, metrics.stories)
 }
 
-fn clock_check(fetch: &FetchContext, meta: &Arc<dyn MetaStore>, clock: Arc<GatewayClock>) -> ClockCheck {
-    let FetchContext { session, metadata, store, client, snapshots, metrics, .. } = fetch.clone();
+fn clock_check(fetch: &FetchServices, clock: Arc<ReferenceClock>) -> ClockCheck {
+    let FetchServices { session, store, client, snapshots, metrics, .. } = fetch.clone();
     let asked_at = tokio::sync::Mutex::default();
-    ClockCheck { clock, session, meta: Arc::clone(meta), metadata, store, client, snapshots, metrics, asked_at }
+    ClockCheck { clock, session, store, client, snapshots, metrics: metrics.cluster, asked_at }
 }
 
 /// For names that must be unique. Randomness is available: without it, the process could not have created its secrets.

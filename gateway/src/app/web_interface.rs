@@ -5,14 +5,14 @@ use std::sync::Arc;
 use http::Method;
 use http::header::ACCEPT;
 use http::request::Parts;
+use roadstead_access::authentication::challenge::PublicUrl;
+use roadstead_base::http_server::RequestHandler;
+use roadstead_base::secrets::encryption::Keyring;
 use roadstead_proto::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
 use super::provider_sign_in::ProviderSignIn;
 use super::web_sessions::WebSessions;
-use crate::auth::challenge::PublicUrl;
-use crate::seal::Keyring;
-use crate::server::RequestHandler;
 
 /// The parts of a gateway that a web interface uses.
 #[derive(Clone)]

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use http::HeaderValue;
+use roadstead_api::{Caller, ObjectLine, PrincipalLine};
 use roadstead_proto::clock::Clock;
-use roadstead_proto::domain::command::Command;
-use roadstead_proto::domain::registry::GroupId;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::meta::{MetaError, MetaStore};
-
-use crate::api::Caller;
-use crate::audit::log::AuditLog;
-use crate::audit::record::{ChangeRecord, ObjectLine, PrincipalLine};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::time::Timestamp;
+use roadstead_records::audit::log::AuditLog;
+use roadstead_records::audit::record::ChangeRecord;
 
 /// See the module documentation.
 #[derive(Clone)]

@@ -7,11 +7,23 @@ use axum::response::Response;
 use http::header::LOCATION;
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, Uri};
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::EntryRef;
-use roadstead_proto::domain::image::Reference;
-use roadstead_proto::domain::media::OCTET_STREAM;
-use roadstead_proto::domain::registry::UpstreamId;
+use roadstead_access::authorization::{OngoingPermit, Permit};
+use roadstead_base::config::Redirects;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::headers::content_headers::ContentHeaders;
+use roadstead_base::http_server::HasOwnBudget;
+use roadstead_base::metrics::PullMetrics;
+use roadstead_cache::fetch::blob_source::{BlobBytes, BlobSource};
+use roadstead_cache::fetch::blobs::Blobs;
+use roadstead_cache::fetch::client_body::ClientBody;
+use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::shared_layers::SharedContent;
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::media_type::OCTET_STREAM;
+use roadstead_proto::image::name::Reference;
+use roadstead_records::statistics::UsageLog;
 
 use super::error::{PullError, RequestedContent};
 use super::hint::{fetch_error, image_name};
@@ -20,17 +32,6 @@ use super::range::{self, Selection};
 use super::redirect::{self, RedirectRequest};
 use super::request::{PullResponse, RequestHead};
 use super::respond::{ResponseHead, accept_ranges, not_modified, redirected, respond, stream, unchanged};
-use crate::cache_status::CacheStatus;
-use crate::config::Redirects;
-use crate::content_headers::ContentHeaders;
-use crate::fetch::blobs::Blobs;
-use crate::fetch::prefetch::Prefetcher;
-use crate::fetch::source::{BlobBytes, BlobSource};
-use crate::metrics::Metrics;
-use crate::policy::{OngoingPermit, Permit};
-use crate::server::HasOwnBudget;
-use crate::shared_content::SharedContent;
-use crate::usage::UsageLog;
 
 /// Responds to requests for blobs.
 pub(super) struct BlobResponder<'a> {
@@ -38,7 +39,7 @@ pub(super) struct BlobResponder<'a> {
     pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
     pub(super) shared: &'a SharedContent,
     pub(super) usage: &'a UsageLog,
-    pub(super) metrics: &'a Metrics,
+    pub(super) metrics: &'a PullMetrics,
     pub(super) redirects: Option<&'a Redirects>,
     /// The permit of the request, for the time in which the client reads the body.
     pub(super) ongoing: OngoingPermit,
@@ -89,7 +90,7 @@ impl BlobResponder<'_> {
             Selection::Part(range) => vec![range.clone()],
             Selection::Parts(parts) => parts.clone(),
         };
-        let (source, bytes) = self.blobs.open(&self.ongoing, source, ranges).await.map_err(failed)?;
+        let (source, bytes) = ClientBody::open(self.blobs, &self.ongoing, source, ranges).await.map_err(failed)?;
         let mut response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
         self.record_use(permit, digest, source.upstream);
         response.extensions_mut().insert(HasOwnBudget);

@@ -10,24 +10,24 @@ use axum::response::Response;
 use http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
 use hyper::ext::ReasonPhrase;
-use roadstead_proto::domain::image::NameError;
-use roadstead_proto::domain::label::Label;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::namespace::Namespace;
-use roadstead_proto::domain::registry::RegistryId;
-use roadstead_proto::domain::story::{Cause, Step};
-use roadstead_proto::domain::text::shell_word;
+use roadstead_access::authentication::challenge::ChallengeReason;
+use roadstead_access::authorization::Denial;
+use roadstead_api::{UNKNOWN_NAMESPACE, WITHOUT_PATH};
+use roadstead_base::telemetry::steps;
+use roadstead_cache::fetch::error::FetchError;
+use roadstead_proto::configuration::label::Label;
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::error::ErrorCode;
+use roadstead_proto::image::name::NameError;
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::limits;
+use roadstead_proto::records::story::{Cause, Step};
+use roadstead_proto::text::shell_word;
+use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
 use serde::Serialize;
 
 use super::range::PARTS_MAX;
 use super::route::RouteError;
-use crate::api::{UNKNOWN_NAMESPACE, WITHOUT_PATH};
-use crate::auth::challenge::ChallengeReason;
-use crate::fetch::error::FetchError;
-use crate::policy::Denial;
-use crate::steps;
-use crate::upstream::error::{UpstreamDenial, UpstreamFault};
 
 /// Why a pull failed.
 #[derive(Debug)]

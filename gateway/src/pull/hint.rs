@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use roadstead_proto::domain::image::Reference;
+use roadstead_access::authorization::Permit;
+use roadstead_cache::fetch::error::FetchError;
 use roadstead_proto::error::ErrorCode;
+use roadstead_proto::image::name::Reference;
+use roadstead_upstream::error::UpstreamFault;
 
 use super::error::{PullError, RequestedContent};
-use crate::fetch::error::FetchError;
-use crate::policy::Permit;
-use crate::upstream::error::UpstreamFault;
 
 /// The error for a pull that no upstream could serve. If a rule excluded an upstream, the error names the rule.
 pub(super) fn fetch_error(

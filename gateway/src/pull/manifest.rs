@@ -6,19 +6,19 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderMap, Method};
-use roadstead_proto::domain::image::Reference;
+use roadstead_access::authorization::{self, ManifestPermit, Permit};
+use roadstead_base::metrics::PullMetrics;
+use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::resolve::{Resolved, Resolver};
+use roadstead_cache::shared_layers::SharedContent;
+use roadstead_proto::image::name::Reference;
+use roadstead_records::statistics::UsageLog;
 
 use super::error::{PullError, RequestedContent};
 use super::hint::{fetch_error, hint, image_name};
 use super::range::{self, Selection};
 use super::request::PullResponse;
 use super::respond::{ResponseHead, not_modified, respond, unchanged};
-use crate::fetch::prefetch::Prefetcher;
-use crate::metrics::Metrics;
-use crate::policy::{self, ManifestPermit, Permit};
-use crate::resolve::{Resolved, Resolver};
-use crate::shared_content::SharedContent;
-use crate::usage::UsageLog;
 
 /// Responds to requests for manifests.
 pub(super) struct ManifestResponder<'a> {
@@ -26,7 +26,7 @@ pub(super) struct ManifestResponder<'a> {
     pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
     pub(super) shared: &'a SharedContent,
     pub(super) usage: &'a UsageLog,
-    pub(super) metrics: &'a Metrics,
+    pub(super) metrics: &'a PullMetrics,
 }
 
 impl ManifestResponder<'_> {
@@ -52,7 +52,7 @@ impl ManifestResponder<'_> {
         method: &Method,
         headers: &HeaderMap,
     ) -> Result<PullResponse, PullError> {
-        let permit = policy::decide_on_manifest(permit, self.resolver.target(reference, &resolved))
+        let permit = authorization::decide_on_manifest(permit, self.resolver.target(reference, &resolved))
             .map_err(|denial| PullError::Denied { name: image_name(permit, reference), denial })?;
         self.render(permit, resolved, method, headers)
     }
@@ -96,7 +96,7 @@ impl ManifestResponder<'_> {
             if let Some(digest) = &digest {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));
             }
-            self.metrics.pulls.sent(part.as_ref().map_or(size, |part| part.end - part.start), resolved.status.label());
+            self.metrics.sent(part.as_ref().map_or(size, |part| part.end - part.start), resolved.status.label());
             match part {
                 None => respond(&head, manifest.bytes.into()),
                 Some(part) => {
@@ -107,7 +107,10 @@ impl ManifestResponder<'_> {
                 }
             }
         };
-        Ok(PullResponse::new(response, resolved.status, Some(resolved.upstream)))
+        Ok(PullResponse {
+            is_image: manifest.is_image,
+            ..PullResponse::new(response, resolved.status, Some(resolved.upstream))
+        })
     }
 }
 

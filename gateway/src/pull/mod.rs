@@ -1,28 +1,7 @@
 //! Handles a pull: parse → authenticate → authorise → resolve or fetch → respond.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `mod.rs` | the order of the steps; the limit on requests of a client (429); which pulls are audited and logged |
-//! | `authorization` | whether the client may pull, or how it has to sign in; invalid credentials for anonymous pulls |
-//! | [`route`] | which paths, methods and parameters (`ns`, `n`, `last`, `artifactType`) are valid |
-//! | [`range`] | which parts of a blob or manifest `Range` and `If-Range` select, how many are allowed, and when it is invalid (416) |
-//! | `redirect` | when a client is redirected to the object store for a blob: method, size, network |
-//! | `multipart` | the body of a response with several ranges |
-//! | `manifest` | GET and HEAD of a manifest: 304, body or one range, what counts as a download, and when prefetching starts |
-//! | `blob` | GET and HEAD of a blob: whole, in parts or redirected |
-//! | `tags` | the pages of a tag list for clients, and the `Link` to the next page |
-//! | `referrers` | the response with a list of referrers, and when clients must not cache it |
-//! | `story` | when the story of a pull begins, and which errors are no failures |
-//! | `hint` | suggestions such as "did you mean library/…?", and the rule that excluded an upstream |
-//! | `request` | the parts of a request that handlers need, and the response that they return |
-//! | `respond` | headers of successful responses: `Cache-Control`, `Age`, 304, 307; how a broken body is aborted |
-//! | `error` | status, OCI error code, message and `Retry-After` of every failed pull |
-//!
-//! Who may pull what is decided in `crate::policy`, and which upstream answers in `crate::resolve`, `crate::fetch` and
-//! `crate::listing`. The default of the limit on requests is `REQUESTS_PER_CLIENT` in `proto::domain::limits`.
 
-mod authorization;
 mod blob;
+mod credentials_check;
 mod error;
 mod hint;
 mod manifest;
@@ -46,37 +25,37 @@ use axum::response::Response;
 use futures::future::maybe_done;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use roadstead_proto::domain::image::Reference;
+use roadstead_proto::image::name::Reference;
 use tracing::{Instrument as _, debug, info, info_span, warn};
 
-pub(crate) use self::authorization::PullAuthorizer;
 use self::blob::BlobResponder;
+pub(crate) use self::credentials_check::PullAuthorizer;
 use self::error::{PullError, render};
 use self::manifest::ManifestResponder;
 use self::request::{PullResponse, RequestHead};
 use self::route::{Operation, Pull, PullRequest};
 use self::story::PullStory;
-use crate::audit::body::AuditedBody;
-use crate::audit::log::AuditLog;
-use crate::audit::record::{AuditedPull, PullOutcome};
-use crate::auth::Principal;
-use crate::auth::challenge::ChallengeReason;
-use crate::cache_status::CacheStatus;
-use crate::client_address::ClientNetwork;
-use crate::concurrency::{ClientKey, ConcurrencyLimits, RequestSlots};
-use crate::config::Redirects;
-use crate::content_headers::DOCKER_CONTENT_DIGEST;
-use crate::fetch::blobs::Blobs;
-use crate::fetch::prefetch::Prefetcher;
-use crate::listing::Lister;
-use crate::metrics::Metrics;
-use crate::policy::{OngoingPermit, Permit};
-use crate::refused_sign_ins::RefusedSignIns;
-use crate::resolve::Resolver;
-use crate::server::IncomingRequest;
-use crate::shared_content::SharedContent;
-use crate::story::StoryLog;
-use crate::usage::UsageLog;
+use roadstead_access::authentication::Principal;
+use roadstead_access::authentication::challenge::ChallengeReason;
+use roadstead_access::authorization::{OngoingPermit, Permit};
+use roadstead_base::config::Redirects;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::headers::client_address::ClientNetwork;
+use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
+use roadstead_base::http_server::IncomingRequest;
+use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits, RequestSlots};
+use roadstead_base::metrics::{PullMetrics, RegistryMetrics};
+use roadstead_cache::fetch::blobs::Blobs;
+use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::listing::Lister;
+use roadstead_cache::resolve::Resolver;
+use roadstead_cache::shared_layers::SharedContent;
+use roadstead_records::audit::body::AuditedBody;
+use roadstead_records::audit::log::AuditLog;
+use roadstead_records::audit::record::{AuditedPull, PullOutcome};
+use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
+use roadstead_records::statistics::UsageLog;
+use roadstead_records::story::StoryLog;
 
 const LOGGED_PATH_MAX: usize = 600;
 
@@ -101,7 +80,8 @@ pub struct Puller {
     pub(crate) usage: Arc<UsageLog>,
     pub(crate) audit: Arc<AuditLog>,
     pub(crate) stories: Arc<StoryLog>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: PullMetrics,
+    pub(crate) registry_metrics: RegistryMetrics,
     pub(crate) redirects: Option<Redirects>,
 }
 
@@ -178,21 +158,22 @@ impl Puller {
                 request = ?id, %registry, %namespace,
                 "a mirror request is refused, and the client pulls past the cache: no upstream of the registry stands for its `ns`"
             );
-            self.metrics.registries.mirror_request_refused(*registry_id, namespace);
+            self.registry_metrics.mirror_request_refused(*registry_id, namespace);
         }
         let response = result.unwrap_or_else(|error| error_response(&error, id));
         let cache = response.cache;
         let response = self.audited(response, audited_pull);
         let response = match story {
-            Some(story) => story.respond(response, cache),
+            Some(story) => story.respond(response, cache, respond::abort_step),
             None => response,
         };
         let status = response.status().as_u16();
-        self.metrics.pulls.answered(operation, status, cache, started.elapsed());
+        self.metrics.answered(operation, status, cache, started.elapsed());
         // A path that names an image is shorter. The client chooses it, and the log keeps it.
         let path = head.uri.path().get(..LOGGED_PATH_MAX).unwrap_or(head.uri.path());
         // Logging takes longer than the rest of a hit, and the counters already include hits.
         if cache == CacheStatus::Hit.label() {
+            // A line for each hit would take most of the time of a hit.
             debug!(request = ?id, method = %head.method, path, status, cache, "pull");
         } else {
             info!(request = ?id, method = %head.method, path, status, cache, "pull");
@@ -232,11 +213,12 @@ impl Puller {
 
     /// Wraps the body of a response, so that the audit log records when it ends.
     fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
-        let PullResponse { response, cache, upstream, cause, refusal, redirected_bytes } = response;
+        let PullResponse { response, cache, upstream, is_image, cause, refusal, redirected_bytes } = response;
         let status = response.status().as_u16();
         let Some(pull) = pull.filter(|pull| AuditLog::records(pull, status)) else { return response };
         let digest = response.headers().get(DOCKER_CONTENT_DIGEST).cloned();
-        let outcome = PullOutcome { status, cache, upstream, digest, error: cause, refusal, redirected_bytes };
+        let outcome =
+            PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, redirected_bytes };
         response
             .map(|body| Body::new(AuditedBody::new(body, Arc::clone(&self.audit), pull, outcome, respond::abort_cause)))
     }
@@ -299,7 +281,7 @@ impl Puller {
     /// Answers a request that has already passed through this cluster.
     pub(crate) fn refuse_loop(&self, id: &HeaderValue) -> Response {
         let response = render(&PullError::Loop, id);
-        self.metrics.pulls.answered("invalid", response.status().as_u16(), "none", Duration::ZERO);
+        self.metrics.answered("invalid", response.status().as_u16(), "none", Duration::ZERO);
         response
     }
 

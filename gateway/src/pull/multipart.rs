@@ -3,10 +3,9 @@
 use std::ops::Range;
 
 use futures::StreamExt as _;
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::media::OCTET_STREAM;
-
-use crate::fetch::source::BlobBytes;
+use roadstead_cache::fetch::blob_source::BlobBytes;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::media_type::OCTET_STREAM;
 
 /// At most 70 characters are allowed (RFC 2046 §5.1.1).
 const BOUNDARY_LENGTH: usize = 64;

@@ -6,8 +6,7 @@
 use std::net::IpAddr;
 
 use http::Method;
-
-use crate::config::Redirects;
+use roadstead_base::config::Redirects;
 
 /// The properties of a request that decide about a redirect.
 #[derive(Debug, Clone, Copy)]

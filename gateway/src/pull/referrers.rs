@@ -3,16 +3,16 @@
 use axum::response::Response;
 use http::header::CACHE_CONTROL;
 use http::{HeaderName, HeaderValue};
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::image::Reference;
-use roadstead_proto::domain::media::OCI_INDEX;
+use roadstead_access::authorization::Permit;
+use roadstead_cache::listing::Lister;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::media_type::OCI_INDEX;
+use roadstead_proto::image::name::Reference;
 
 use super::error::{PullError, RequestedContent};
 use super::hint::{fetch_error, image_name};
 use super::request::PullResponse;
 use super::respond::list;
-use crate::listing::Lister;
-use crate::policy::Permit;
 
 const FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters-applied");
 

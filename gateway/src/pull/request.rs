@@ -6,12 +6,11 @@ use axum::response::Response;
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use roadstead_proto::domain::registry::UpstreamId;
-
-use crate::audit::record::RuleRefusal;
-use crate::auth::presented::{CredentialKind, Presented};
-use crate::cache_status::CacheStatus;
-use crate::server::{Authorized, IncomingRequest};
+use roadstead_access::authentication::credentials::{CredentialKind, Presented};
+use roadstead_access::authorization::RuleRefusal;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::http_server::{Authorized, IncomingRequest};
+use roadstead_proto::configuration::registry::UpstreamId;
 
 /// The parts of a request that handlers need: all but its body.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +43,7 @@ pub(super) struct PullResponse {
     pub(super) cache: &'static str,
     /// The upstream that the content came from.
     pub(super) upstream: Option<UpstreamId>,
+    pub(super) is_image: bool,
     /// Why the pull failed.
     pub(super) cause: Option<String>,
     pub(super) refusal: Option<Box<RuleRefusal>>,
@@ -57,6 +57,14 @@ impl PullResponse {
     }
 
     pub(super) fn without_content(response: Response) -> Self {
-        Self { response, cache: "none", upstream: None, cause: None, refusal: None, redirected_bytes: 0 }
+        Self {
+            response,
+            cache: "none",
+            upstream: None,
+            is_image: false,
+            cause: None,
+            refusal: None,
+            redirected_bytes: 0,
+        }
     }
 }

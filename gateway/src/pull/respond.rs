@@ -12,12 +12,12 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::Body as _;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::headers::content_headers::{API_VERSION, ContentHeaders};
+use roadstead_base::metrics::PullMetrics;
+use roadstead_cache::fetch::blob_source::{BlobBytes, BodyFailure};
+use roadstead_proto::records::story::{Cause, Step};
 use roadstead_storage::blob::SignedUrl;
-
-use crate::cache_status::CacheStatus;
-use crate::content_headers::{API_VERSION, ContentHeaders};
-use crate::fetch::source::{BlobBytes, BodyFailure};
-use crate::metrics::Metrics;
 
 /// What the headers of a response depend on.
 pub(super) struct ResponseHead<'a> {
@@ -147,23 +147,29 @@ pub(super) fn abort_cause(error: &axum::Error) -> String {
     BodyFailure::of(error).map_or("cut_short", BodyFailure::reason).to_owned()
 }
 
+/// The same as a step of a story.
+pub(super) fn abort_step(error: &axum::Error) -> Step {
+    let cut_short = || Step::failure(Cause::DamagedContent, "The blob is shorter than its manifest states.");
+    BodyFailure::of(error).map_or_else(cut_short, BodyFailure::step)
+}
+
 /// Counts the bytes of a body. An error aborts the connection, so that an incomplete body never looks complete.
-pub(super) fn stream(bytes: BlobBytes, expected: Option<u64>, label: &'static str, metrics: Metrics) -> Body {
+pub(super) fn stream(bytes: BlobBytes, expected: Option<u64>, label: &'static str, metrics: PullMetrics) -> Body {
     let counted = futures::stream::try_unfold((bytes, 0u64, metrics), move |(mut bytes, sent, metrics)| async move {
         match bytes.next().await {
             Some(Ok(chunk)) => {
                 let sent = sent + chunk.len() as u64;
-                metrics.pulls.sent(chunk.len() as u64, label);
+                metrics.sent(chunk.len() as u64, label);
                 Ok(Some((chunk, (bytes, sent, metrics))))
             }
             None if expected.is_none_or(|expected| sent == expected) => Ok(None),
             None => {
-                metrics.pulls.body_broke();
+                metrics.body_broke();
                 let missing = expected.unwrap_or_default().saturating_sub(sent);
                 Err(std::io::Error::other(format!("the body ended {missing} bytes early")))
             }
             Some(Err(error)) => {
-                metrics.pulls.body_broke();
+                metrics.body_broke();
                 Err(std::io::Error::other(error))
             }
         }
@@ -174,8 +180,8 @@ pub(super) fn stream(bytes: BlobBytes, expected: Option<u64>, label: &'static st
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use roadstead_proto::domain::digest::Digest;
-    use roadstead_proto::domain::media::JSON;
+    use roadstead_proto::image::digest::Digest;
+    use roadstead_proto::image::media_type::JSON;
 
     use super::*;
 

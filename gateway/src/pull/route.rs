@@ -4,13 +4,12 @@ use std::borrow::Cow;
 
 use http::Method;
 use percent_encoding::percent_decode_str;
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::image::{NameError, Reference, RepositoryName};
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::namespace::{Namespace, NamespaceError};
-use roadstead_proto::domain::registry::RegistryId;
-
-use crate::address::{self, ApiBase};
+use roadstead_base::oci::pull_path::{self, ApiBase};
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{NameError, Reference, RepositoryName};
+use roadstead_proto::image::namespace::{Namespace, NamespaceError};
+use roadstead_proto::limits;
 
 /// A valid request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,7 +117,7 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
     };
     let (registry, rest) = match base {
         Some(_) => (base, rest),
-        None => address::split(rest).map_err(|address::NoRegistryId| RouteError::Unknown)?,
+        None => pull_path::split(rest).map_err(|pull_path::NoRegistryId| RouteError::Unknown)?,
     };
     if rest.is_empty() {
         return Ok(PullRequest::Ping(registry));
@@ -208,7 +207,7 @@ mod properties;
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use roadstead_proto::domain::digest::DigestError;
+    use roadstead_proto::image::digest::DigestError;
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use proptest::option;
 use proptest::prelude::*;
+use roadstead_base::oci::pull_path::PREFIX;
 
 use super::*;
-use crate::address::PREFIX;
 
 /// Words that have a meaning in paths and may also be part of repository names.
 const WORDS: [&str; 12] = [
@@ -28,7 +28,7 @@ fn name() -> impl Strategy<Value = String> {
 
 fn digest() -> impl Strategy<Value = Digest> {
     any::<(bool, Vec<u8>)>().prop_map(|(long, seed)| {
-        let algorithm = roadstead_proto::domain::digest::Algorithm::Sha512;
+        let algorithm = roadstead_proto::image::digest::Algorithm::Sha512;
         if long { Digest::of(algorithm, &seed) } else { Digest::sha256(&seed) }
     })
 }

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use http::header::AUTHORIZATION;
-use roadstead_proto::domain::image::Reference;
-use roadstead_proto::domain::registry::RegistryId;
+use roadstead_access::authentication::Principal;
+use roadstead_access::authentication::challenge::ChallengeReason;
+use roadstead_access::authorization::Permit;
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::image::name::Reference;
 use roadstead_proto::trace::Trace;
+use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 
 use super::error::PullError;
 use super::request::RequestHead;
 use super::route::{Operation, Pull};
-use crate::auth::Principal;
-use crate::auth::challenge::ChallengeReason;
-use crate::policy::Permit;
-use crate::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 
 pub(super) struct PullStory<'a> {
     log: &'a Arc<StoryLog>,

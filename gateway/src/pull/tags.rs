@@ -3,9 +3,11 @@
 use axum::response::Response;
 use http::HeaderValue;
 use http::header::LINK;
-use roadstead_proto::domain::image::{RepositoryName, Tag};
-use roadstead_proto::domain::media::JSON;
-use roadstead_proto::domain::namespace::Namespace;
+use roadstead_access::authorization::Permit;
+use roadstead_cache::listing::Lister;
+use roadstead_proto::image::media_type::JSON;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::image::namespace::Namespace;
 use serde::Serialize;
 
 use super::error::{PullError, RequestedContent};
@@ -13,8 +15,6 @@ use super::hint::{fetch_error, hint};
 use super::request::PullResponse;
 use super::respond;
 use super::route::ListPage;
-use crate::listing::Lister;
-use crate::policy::Permit;
 
 #[derive(Serialize)]
 struct TagList<'a> {

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_loadtest::image::Image;
-use roadstead_proto::domain::command::{Command, CreateRegistry, CreateToken};
-use roadstead_proto::domain::outcome::Outcome;
-use roadstead_proto::domain::principal::{Role, TokenHash};
-use roadstead_proto::domain::registry::{GroupId, GroupRef};
-use roadstead_proto::meta::MetaStore as _;
+use roadstead_proto::configuration::registry::{GroupId, GroupRef};
+use roadstead_proto::configuration::token::{Role, TokenHash};
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::{Command, CreateRegistry, CreateToken};
+use roadstead_proto::metadata::outcome::Outcome;
 use serde_json::{Value, json};
 
-use crate::world::{Answer, World, blob, eventually, manifest};
+use crate::support::world::{Answer, World, blob, eventually, manifest};
 
 const ADMIN: &str = "rst_admin";
 

@@ -7,7 +7,7 @@ use roadstead_loadtest::index::Index;
 use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
 use serde_json::{Value, json};
 
-use crate::world::{World, blob, eventually, manifest, read};
+use crate::support::world::{World, blob, eventually, manifest, read};
 
 const FOREIGN: &str = "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip";
 

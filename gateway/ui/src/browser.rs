@@ -7,7 +7,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Uri};
 use percent_encoding::percent_decode_str;
 use roadstead_gateway::Backend;
-use roadstead_proto::domain::text::shell_word;
+use roadstead_proto::text::shell_word;
 
 use crate::fields::{Fields, escape};
 use crate::format::LocalClock;

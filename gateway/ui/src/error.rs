@@ -3,7 +3,8 @@
 use askama::Template;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use roadstead_proto::domain::refusal::Refusal;
+use roadstead_api::client::ResponseError;
+use roadstead_proto::metadata::refusal::Refusal;
 use serde_json::Value;
 
 pub const RULES_CONFLICT: &str = "Your change was not saved, because another one was made at the same time. Check the current rules below, and repeat it.";
@@ -84,6 +85,22 @@ impl PageError {
 
 impl From<askama::Error> for PageError {
     fn from(error: askama::Error) -> Self {
+        Self::internal(error)
+    }
+}
+
+impl From<ResponseError> for PageError {
+    fn from(error: ResponseError) -> Self {
+        match error {
+            ResponseError::Status { status, body } => Self::of_api(status, &body),
+            ResponseError::Unexpected(what) => Self::internal(format_args!("the management API answers {what}")),
+            ResponseError::UrlTooLong => Self::new(StatusCode::BAD_REQUEST, "the text is too long"),
+        }
+    }
+}
+
+impl From<axum::Error> for PageError {
+    fn from(error: axum::Error) -> Self {
         Self::internal(error)
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use askama::filters::Safe;
 use chrono::{DateTime, Datelike as _, FixedOffset, NaiveTime, Offset as _, Utc};
-use roadstead_gateway::api::Time;
-pub use roadstead_proto::domain::text::abbreviated;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_api::Time;
+pub use roadstead_proto::text::abbreviated;
+use roadstead_proto::time::Timestamp;
 
 pub const HOUR: Duration = Duration::from_secs(3600);
 pub const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use askama::{DynTemplate, Template};
 use axum::response::{Html, IntoResponse as _};
 use http::header::SET_COOKIE;
-use roadstead_gateway::api::Caller;
+use roadstead_api::Caller;
 
 use crate::assets;
 use crate::browser::{Browser, NOTICE, THEME};

@@ -2,37 +2,20 @@
 
 use std::convert::Infallible;
 
-use axum::body::{Body, BodyDataStream};
+use axum::body::Body;
 use axum::response::Response;
 use futures::{Stream, StreamExt as _, stream};
 use http::HeaderValue;
-use serde::de::DeserializeOwned;
+use roadstead_api::client::LineReader;
 
+use crate::api::InProcess;
 use crate::error::{PageError, Result};
 
 /// Where a page grows. Values cannot contain it, because they are escaped.
 const MARK: &str = "<!--progress-->";
 
-/// An answer of the API with one JSON object on each line. The work runs only while it is read.
-pub struct Lines {
-    body: BodyDataStream,
-    buffer: Vec<u8>,
-}
-
-impl Lines {
-    pub fn new(answer: Response) -> Self {
-        Self { body: answer.into_body().into_data_stream(), buffer: Vec::new() }
-    }
-
-    pub async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
-        loop {
-            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
-                return serde_json::from_slice(self.buffer.drain(..=end).as_slice()).ok();
-            }
-            self.buffer.extend(self.body.next().await?.ok()?);
-        }
-    }
-}
+/// The progress of long work, as the API reports it.
+pub type Lines<T> = LineReader<InProcess, T>;
 
 /// Sends the parts in place of the page's [`MARK`], each as soon as it is known.
 pub async fn growing(page: Response, parts: impl Stream<Item = String> + Send + 'static) -> Result {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderValue;
-use roadstead_gateway::SESSION_LIFETIME;
-use roadstead_gateway::seal::{Keyring, Purpose};
-use roadstead_proto::domain::secret::{SealedSecret, Secret};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_access::authentication::jwt::SESSION_LIFETIME;
+use roadstead_base::secrets::encryption::{Keyring, Purpose};
+use roadstead_proto::configuration::secret::{SealedSecret, Secret};
+use roadstead_proto::time::Timestamp;
 
 use crate::browser::Browser;
 use crate::error::{PageError, Result};

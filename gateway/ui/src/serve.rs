@@ -12,14 +12,14 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use roadstead_api::{Caller, v1};
+use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_gateway::Backend;
-use roadstead_gateway::api::Caller;
-use roadstead_gateway::server::{IncomingRequest, RequestHandler};
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::time::Timestamp;
 use tower::ServiceExt as _;
 
-use crate::api::Api;
+use crate::api::{Api, InProcess};
 use crate::browser::{Browser, THEME, local_target};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -67,7 +67,7 @@ impl WebInterface {
         if let Some(asset) = uri.path().strip_prefix(assets::PREFIX).and_then(|name| assets::serve(name, uri.query())) {
             return asset;
         }
-        let api = Api::new(Arc::clone(&self.backend.api), &request);
+        let api = Api { transport: InProcess::new(Arc::clone(&self.backend.api), &request) };
         let IncomingRequest { mut head, body, .. } = request;
         let mut browser = Browser::new(&self.backend, &head, Fields::default());
         let signed_in = match self.admit(&api, &head, body, &mut browser).await {
@@ -124,8 +124,8 @@ impl WebInterface {
     async fn session(&self, api: &Api, browser: &Browser) -> Result<Option<(Api, Caller, Timestamp)>> {
         let Some(cookie) = SESSION.get(&self.backend.keyring, browser) else { return Ok(None) };
         let Some((token_id, token)) = cookie.content.expose().split_once(' ') else { return Ok(None) };
-        let api = api.clone().with_token(&Secret::new(token));
-        let caller: Caller = match api.get("/api/v1/whoami").await {
+        let api = api.transport.with_token(&Secret::new(token));
+        let caller = match api.call(v1::WHOAMI).await {
             Err(error) if error.status == StatusCode::UNAUTHORIZED => return Ok(None),
             caller => caller?,
         };

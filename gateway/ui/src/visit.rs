@@ -7,18 +7,17 @@ use std::time::Duration;
 use askama::DynTemplate;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use bytes::Bytes;
+use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, SET_COOKIE};
 use http::request::Parts;
-use http::{Method, StatusCode};
-use roadstead_gateway::api::{Caller, FullRegistry, FullUpstream, Group, Role};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_api::{Caller, FullRegistry, FullUpstream, Group, Request, Role, v1};
+use roadstead_proto::time::Timestamp;
+use serde::de::DeserializeOwned;
 
-use crate::api::Api;
+use crate::api::{Api, LIST_MAX};
 use crate::browser::{Browser, NOTICE};
 use crate::components::Question;
 use crate::error::{PageError, Result};
-use crate::fields::Fields;
 use crate::layout;
 
 /// Browsers drop a cookie above 4 KiB.
@@ -64,25 +63,30 @@ impl Visit {
         self.is_admin() || (self.is_maintainer() && self.caller.group_id == group)
     }
 
+    /// The first 2,000 entries of a list.
+    pub async fn list<T: DeserializeOwned>(&self, request: Request<Vec<T>>) -> Result<Vec<T>> {
+        Ok(self.api.list(request, LIST_MAX).await?.entries)
+    }
+
     pub async fn groups(&self) -> Result<Vec<Group>> {
-        self.api.list("/api/v1/groups", Fields::default()).await
+        self.list(v1::LIST_GROUPS).await
     }
 
     pub async fn registries(&self) -> Result<Vec<FullRegistry>> {
-        self.api.list("/api/v1/registries", Fields::default()).await
+        self.list(v1::LIST_REGISTRIES.unfiltered()).await
     }
 
     pub async fn upstreams(&self) -> Result<Vec<FullUpstream>> {
-        self.api.list("/api/v1/upstreams", Fields::default()).await
+        self.list(v1::LIST_UPSTREAMS.unfiltered()).await
     }
 
     pub async fn registry(&self, id: u64) -> Result<FullRegistry> {
-        self.api.get(&format!("/api/v1/registries/{id}")).await
+        self.api.call(v1::SHOW_REGISTRY.id(id)).await
     }
 
     /// Also finds an upstream that another group shares.
     pub async fn upstream(&self, id: u64) -> Result<FullUpstream> {
-        self.api.get(&format!("/api/v1/upstreams/{id}")).await
+        self.api.call(v1::SHOW_UPSTREAM.id(id)).await
     }
 
     /// Refuses the form of an object that the visitor cannot change.
@@ -103,8 +107,8 @@ impl Visit {
     }
 
     /// Passes an answer of the API on as a file, such as CSV.
-    pub async fn download(&self, target: &str, file_name: &'static str) -> Result {
-        let answer = self.api.call(Method::GET, target, Bytes::new()).await?;
+    pub async fn download<T>(&self, request: Request<T>, file_name: &'static str) -> Result {
+        let answer = self.api.send(request.read_as()).await?;
         Ok(([(CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}\""))], answer).into_response())
     }
 

@@ -222,7 +222,7 @@ impl Turn<'_> {
             never = monitors => { let _: Infallible = never; }
         }
         self.read_monitors(&client, &mut readings, &mut cost).await;
-        if let Some(counters) = self.upstream.map(Upstream::counters) {
+        if let Some(counters) = self.upstream.map(|upstream| upstream.counters()) {
             (cost.upstream_bytes, cost.upstream_requests) = (Some(counters.bytes()), Some(counters.total()));
         }
         (cost.seconds, cost.pulls) = (began.elapsed().as_secs_f64(), display.total.latencies.count());

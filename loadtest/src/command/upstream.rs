@@ -29,9 +29,9 @@ pub(crate) struct Args {
     /// The address to serve redirected blob downloads on (IP:PORT). Port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0")]
     cdn_listen: SocketAddr,
-    /// An additional address for the control API under `/_stage/` (IP:PORT). It stays reachable while the upstream is down.
+    /// An additional address for the control API under `/_control/` (IP:PORT). It stays reachable while the upstream is down.
     #[arg(long, value_name = "ADDRESS")]
-    stage_listen: Option<SocketAddr>,
+    control_listen: Option<SocketAddr>,
     /// The registry to imitate. Other options override its settings.
     #[arg(long, value_name = "NAME", default_value = Profile::Plain.name(), value_parser = profile())]
     profile: Profile,
@@ -119,7 +119,7 @@ impl Args {
             listen: self.listen,
             cdn_listen: self.cdn_listen,
             cdn_host: self.cdn_host.clone(),
-            stage_listen: self.stage_listen,
+            control_listen: self.control_listen,
             auth: self.auth(profile.auth),
             redirect: if self.redirect { profile.redirect.or(Some(Default::default())) } else { profile.redirect }
                 .filter(|_| !self.no_redirect),
@@ -164,8 +164,8 @@ async fn serve(args: Args) -> anyhow::Result<()> {
     if let Some(directory) = &args.tls {
         println!("CA certificate: {}", directory.join(CA_FILE).display());
     }
-    if let Some(url) = upstream.stage_url() {
-        println!("control API: {url}/_stage/");
+    if let Some(url) = upstream.control_url() {
+        println!("control API: {url}/_control/");
     }
     let project = upstream.project().map_or_else(String::new, |project| format!("{project}/"));
     for ImageArg(recipe) in &args.images {

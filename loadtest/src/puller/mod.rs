@@ -1,14 +1,5 @@
 //! Pulls as docker and containerd do: sign in, resolve the tag, fetch the manifest by digest, select the platform, fetch
 //! configuration and layers in parallel, resume interrupted downloads with `Range`, and verify every digest.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `name.rs` | parses image names; which hosts are called over plain HTTP |
-//! | `manifest.rs` | selects the platform in an index, and lists what to fetch next |
-//! | `session.rs` | one client: TLS, tokens, and the next address when one does not answer |
-//! | `pull.rs` | the steps of a pull for each kind of client |
-//! | `transfer.rs` | fetches one object: how often it resumes, and when it gives up |
-//! | `tally.rs` | times, bytes and failures |
 
 mod manifest;
 mod name;
@@ -20,7 +11,7 @@ mod transfer;
 pub use manifest::{ManifestError, Platform};
 pub use name::{ImageName, NameError};
 pub use session::{Access, ClientKind, Options, Session};
-pub(crate) use session::{accept, reason};
+pub use session::{accept, reason};
 pub use tally::{Latencies, Quantiles, SharedTally, Tally};
 
 /// The step of a pull.

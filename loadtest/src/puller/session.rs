@@ -241,12 +241,12 @@ fn secret_header(text: String) -> Option<HeaderValue> {
 }
 
 /// The `Accept` header of containerd, with all types of manifests.
-pub(crate) fn accept() -> String {
+pub fn accept() -> String {
     [Form::Docker.manifest(), Form::Docker.index(), Form::Oci.manifest(), Form::Oci.index(), "*/*"].join(", ")
 }
 
 /// The error with its causes, but without the URL, because failures are counted by reason.
-pub(crate) fn reason(error: &reqwest::Error) -> String {
+pub fn reason(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(source) = cause.source() {
         cause = source;

@@ -1,21 +1,24 @@
 //! Sends the body of an answer: paced, counted, corrupted or cut off.
 
 use std::convert::Infallible;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
-use futures::stream;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty, StreamBody};
 use hyper::body::Frame;
 use tokio::sync::watch;
 
 use super::counters::CountedRequest;
-use super::expiry::Expiry;
-use super::pace::{AnswerLimiter, BandwidthLimiter};
-use super::plan::Cut;
-use super::wire::ServerConnection;
+use super::faults::expiry::Expiry;
+use super::faults::pace::{AnswerLimiter, BandwidthLimiter};
+use super::faults::plan::Cut;
+use super::faults::wire::ServerConnection;
 use crate::content::Content;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -23,6 +26,35 @@ pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
 /// The body of an answer to HEAD.
 pub(super) fn empty() -> Body {
     Empty::new().boxed_unsync()
+}
+
+/// The body as an HTTP client receives it: no more than the stated `length`, and an error where the connection ends.
+pub(super) fn as_received(
+    body: Body,
+    length: Option<usize>,
+    connection: Arc<ServerConnection>,
+) -> BoxStream<'static, io::Result<Bytes>> {
+    let mut chunks = body.into_data_stream();
+    let mut left = length.unwrap_or(usize::MAX);
+    let received = stream::poll_fn(move |context| {
+        if left == 0 {
+            return Poll::Ready(None);
+        }
+        match chunks.poll_next_unpin(context) {
+            Poll::Pending if !connection.is_open() => {
+                left = 0;
+                Poll::Ready(Some(Err(io::ErrorKind::UnexpectedEof.into())))
+            }
+            Poll::Pending => Poll::Pending,
+            Poll::Ready(None) => Poll::Ready(None),
+            Poll::Ready(Some(Ok(mut chunk))) => {
+                chunk.truncate(left);
+                left -= chunk.len();
+                Poll::Ready(Some(Ok(chunk)))
+            }
+        }
+    });
+    Box::pin(received)
 }
 
 /// Everything that is needed to send a body.

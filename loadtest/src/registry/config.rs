@@ -17,8 +17,8 @@ pub struct Config {
     pub cdn_listen: SocketAddr,
     /// The host in redirect addresses, without a port. Default: the host by which the client addresses the registry.
     pub cdn_host: Option<String>,
-    /// An additional address for `/_stage/`, which stays reachable while the upstream is down. Default: none.
-    pub stage_listen: Option<SocketAddr>,
+    /// An additional address for `/_control/`, which stays reachable while the upstream is down. Default: none.
+    pub control_listen: Option<SocketAddr>,
     /// TLS, on both ports of the upstream. `None` is plain HTTP/1.1.
     pub tls: Option<Tls>,
     /// How clients authenticate.
@@ -45,7 +45,7 @@ impl Default for Config {
             listen: free_port,
             cdn_listen: free_port,
             cdn_host: None,
-            stage_listen: None,
+            control_listen: None,
             tls: None,
             auth: Auth::None,
             redirect: None,

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::request_log::{End, LogEntry};
-use super::route::Origin;
-use crate::registry::route::key_of;
+use super::requests::route::Origin;
+use crate::registry::requests::route::key_of;
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -238,7 +238,7 @@ impl LiveCounters {
     }
 
     pub(super) fn connected(&self, origin: Origin) {
-        if origin == Origin::Stage {
+        if origin == Origin::Control {
             return;
         }
         self.counters.send_modify(|counters| counters.connections += 1);
@@ -250,7 +250,7 @@ impl LiveCounters {
 
     /// Counts the protocol and the client certificate of a connection, before its first request.
     pub(super) fn negotiated(&self, origin: Origin, protocol: Protocol, client_certificate: bool) {
-        if origin == Origin::Stage {
+        if origin == Origin::Control {
             return;
         }
         self.counters.send_modify(|counters| {
@@ -258,7 +258,7 @@ impl LiveCounters {
             match origin {
                 Origin::Registry => counters.client_certificates += u64::from(client_certificate),
                 Origin::Cdn => counters.cdn_client_certificates += u64::from(client_certificate),
-                Origin::Stage => {}
+                Origin::Control => {}
             }
         });
     }

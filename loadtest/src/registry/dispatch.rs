@@ -1,4 +1,4 @@
-//! Sends a request to `/_stage/` or to the registry, by its port and path.
+//! Sends a request to `/_control/` or to the registry, by its port and path.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 
 use super::body::Body;
-use super::control::Control;
+use super::control::apply::Control;
+use super::control::http_api;
+use super::faults::wire::ServerConnection;
 use super::listener::AnswerRequest;
-use super::route::Origin;
-use super::stage;
-use super::wire::ServerConnection;
+use super::requests::route::Origin;
 
 /// Enough for a user name, a password and some scopes.
 const FORM_LIMIT: usize = 64 * 1024;
@@ -29,11 +29,11 @@ async fn dispatch(
     request: Request<Incoming>,
     connection: Arc<ServerConnection>,
 ) -> Response<Body> {
-    if origin != Origin::Cdn && stage::is_for(request.uri().path()) {
-        return stage::serve(&control, request).await;
+    if origin != Origin::Cdn && http_api::is_for(request.uri().path()) {
+        return http_api::serve(&control, request).await;
     }
-    if origin == Origin::Stage {
-        return stage::text(StatusCode::NOT_FOUND, "this port only serves /_stage/".to_owned());
+    if origin == Origin::Control {
+        return http_api::text(StatusCode::NOT_FOUND, "this port only serves /_control/".to_owned());
     }
     let (mut head, body) = request.into_parts();
     set_host_header(&mut head);

@@ -1,11 +1,10 @@
 //! A listening port that can be closed and reopened.
 
 use std::convert::Infallible;
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -24,9 +23,9 @@ use tracing::debug;
 
 use super::body::Body;
 use super::counters::LiveCounters;
-use super::route::Origin;
+use super::faults::wire::{ServerConnection, Wire};
+use super::requests::route::Origin;
 use super::tls::{self, Negotiated};
-use super::wire::{ServerConnection, Wire};
 use super::{Protocol, Tls};
 
 /// How long answers in progress may take to finish when the server shuts down.

@@ -1,5 +1,5 @@
 //! Profiles of well-known registries, each as a [`Config`]. Their behaviour and its sources are described in
-//! `docs/developers/stage.md`.
+//! `docs/developers/synthetic-upstream.md`.
 
 use std::fmt;
 use std::str::FromStr;

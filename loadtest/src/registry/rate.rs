@@ -8,7 +8,7 @@ use http::header::{HeaderName, RETRY_AFTER};
 use serde::{Deserialize, Serialize};
 
 use super::answer::Answer;
-use crate::registry::caller::Caller;
+use crate::registry::requests::caller::Caller;
 
 /// Allows a number of requests within a time window and answers 429 beyond it. A window begins with the first request
 /// that is counted in it.

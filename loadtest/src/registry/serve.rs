@@ -1,11 +1,16 @@
 //! Serves one request from arrival to answer.
 
 use std::collections::HashSet;
+use std::io;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
-use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, HeaderName, IF_NONE_MATCH, LOCATION, RANGE, USER_AGENT};
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use http::header::{
+    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, HeaderName, IF_NONE_MATCH, LOCATION, RANGE, USER_AGENT,
+};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Response, StatusCode, Version};
@@ -13,30 +18,34 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::answer::Answer;
-use super::blob::CdnOrigin;
 use super::body::{self, Body, BodySender};
 use super::counters::{CountedRequest, LiveCounters};
-use super::distort::distort;
-use super::expiry::Expiry;
-use super::pace::{AnswerLimiter, BandwidthLimiter};
-use super::plan::{ActiveFaults, Cut, Plan, Replacement};
-use super::project::{self, Located};
+use super::faults::distort::distort;
+use super::faults::expiry::Expiry;
+use super::faults::pace::{AnswerLimiter, BandwidthLimiter};
+use super::faults::plan::{ActiveFaults, Cut, Plan, Replacement};
+use super::faults::wire::ServerConnection;
 use super::rate::ActiveRateLimits;
 use super::repositories::{Repositories, Repository};
 use super::request_log::{End, LoggedRequest, RequestLog};
-use super::route::{Origin, Route};
-use super::token::{self, IssuedTokens};
-use super::wire::ServerConnection;
-use super::{Auth, Config, Protocol, RecordedRequest, Redirect, auth, blob, manifest, tags};
+use super::requests::blob::{self, CdnOrigin};
+use super::requests::project::{self, Located};
+use super::requests::route::{Origin, Route};
+use super::requests::token::{self, IssuedTokens};
+use super::requests::{auth, manifest, tags};
+use super::{Auth, Config, Effect, Protocol, RecordedRequest, Redirect};
 use crate::content::Content;
-use crate::registry::caller::Caller;
+use crate::registry::requests::caller::Caller;
 
 /// The page of a captive portal.
 const PORTAL: &str = "<!DOCTYPE html><html><head><title>Welcome</title></head><body><h1>Please accept the terms of use</h1></body></html>";
 
-/// The state that both ports serve from.
+/// A response whose body fails where a connection would break.
+pub type StreamedResponse = Response<BoxStream<'static, io::Result<Bytes>>>;
+
+/// The registry and the origin that it redirects to, without sockets. [`Upstream`](super::Upstream) gives it ports.
 #[derive(Debug)]
-pub(super) struct Server {
+pub struct Server {
     pub(super) repositories: RwLock<Repositories>,
     pub(super) auth: RwLock<Arc<Auth>>,
     pub(super) redirect: RwLock<Option<Redirect>>,
@@ -58,8 +67,18 @@ pub(super) struct Server {
     pub(super) signature: Arc<AtomicU64>,
 }
 
+/// A request that has been counted, and has got its faults.
+struct Received {
+    auth: Arc<Auth>,
+    route: Route,
+    token_params: token::TokenParams,
+    plan: Plan,
+    counted: CountedRequest,
+}
+
 impl Server {
-    pub(super) fn new(config: &Config) -> Self {
+    /// A registry without images.
+    pub fn new(config: &Config) -> Self {
         let bandwidth = BandwidthLimiter::default();
         bandwidth.set(config.bandwidth);
         Self {
@@ -77,7 +96,7 @@ impl Server {
             bandwidth: Arc::new(bandwidth),
             releases: watch::Sender::new(0),
             scheme: if config.tls.is_some() { "https" } else { "http" },
-            cdn_port: AtomicU16::new(0),
+            cdn_port: AtomicU16::new(config.cdn_listen.port()),
             cdn_host: config.cdn_host.clone(),
             fetched: Mutex::default(),
             signature: Arc::new(AtomicU64::new(1)),
@@ -92,6 +111,28 @@ impl Server {
         form: Option<&str>,
         connection: Arc<ServerConnection>,
     ) -> Response<Body> {
+        let request = self.receive(origin, head, form, &[]);
+        self.delay(&request.plan).await;
+        self.respond(request, head, connection)
+    }
+
+    /// Answers a request at once, for a test that has a network of its own. `effects` apply to this request alone.
+    ///
+    /// `None` stands for a connection that is closed without a response.
+    pub fn exchange(&self, head: &Parts, effects: &[Effect]) -> Option<StreamedResponse> {
+        let origin = if head.uri.path().starts_with("/blobs/") { Origin::Cdn } else { Origin::Registry };
+        let connection = Arc::<ServerConnection>::default();
+        let response = self.respond(self.receive(origin, head, None, effects), head, Arc::clone(&connection));
+        let length = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        connection.is_open().then(|| response.map(|sent| body::as_received(sent, length, connection)))
+    }
+
+    /// Releases the requests that a fault holds or hangs. Later requests are held again.
+    pub fn release(&self) {
+        self.releases.send_modify(|releases| *releases += 1);
+    }
+
+    fn receive(&self, origin: Origin, head: &Parts, form: Option<&str>, effects: &[Effect]) -> Received {
         let auth = Arc::clone(&self.auth.read().expect("the lock is not poisoned"));
         let realm = if let Auth::Token(token) = &*auth { token.realm.as_str() } else { "/token" };
         let route = Route::parse(origin, &head.method, head.uri.path(), realm);
@@ -99,11 +140,16 @@ impl Server {
         let key = if route == Route::Token { token_params.key() } else { route.key() };
         let mut counted = self.counters.begin_request(route.kind(), protocol_of(head), key, recorded(head));
         let mut plan = Plan::default();
+        effects.iter().for_each(|effect| plan.add(effect));
         for faults in [&self.faults, &self.quirks] {
             faults.add_to(&mut plan, route.kind(), route.repository(), route.reference());
         }
         counted.log_to(self.request_log.open(|| log_entry(&route, head, &plan)));
-        self.delay(&plan).await;
+        Received { auth, route, token_params, plan, counted }
+    }
+
+    fn respond(&self, request: Received, head: &Parts, connection: Arc<ServerConnection>) -> Response<Body> {
+        let Received { auth, route, token_params, plan, counted } = request;
         if plan.disconnect {
             connection.reset_now();
         }
@@ -112,11 +158,6 @@ impl Server {
             None => self.answer(&route, head, &auth, &token_params, &plan),
         };
         self.render(answer, &route, plan, connection, counted)
-    }
-
-    /// Releases all requests that are held or hang.
-    pub(super) fn release(&self) {
-        self.releases.send_modify(|releases| *releases += 1);
     }
 
     async fn delay(&self, plan: &Plan) {

@@ -3,18 +3,17 @@
 use std::io;
 use std::sync::Arc;
 
-use rustls::RootCertStore;
-use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::Protocol;
 use super::authority::Authority;
-use super::route::Origin;
-use super::wire::Wire;
+use super::faults::wire::Wire;
+use super::requests::route::Origin;
 
 /// The TLS settings of an upstream, for both of its ports.
 #[derive(Clone, Debug)]

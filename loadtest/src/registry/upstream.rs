@@ -2,31 +2,24 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use tokio::time::timeout;
-
-use super::control::{Control, Ports};
-use super::dispatch;
+use super::control::apply::{Control, Ports};
 use super::listener::Port;
-use super::route::Origin;
+use super::requests::route::Origin;
 use super::serve::Server;
-use super::{
-    Auth, Bandwidth, Change, ChangeError, Config, Counters, CreatedImage, Fault, LoggedRequest, Recipe, Redirect,
-};
-use crate::index::Bundle;
-
-/// How long [`Upstream::wait_for`] waits before it panics. A panic with the counters explains more than a hanging test.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+use super::{Change, ChangeError, Config, CreatedImage, Recipe, dispatch};
 
 /// A running synthetic upstream: a registry and the origin that it redirects to. Dropping it stops both.
+///
+/// It has all methods of its [`Server`].
 #[derive(Debug)]
 pub struct Upstream {
     server: Arc<Server>,
     ports: Arc<Ports>,
-    stage: Option<Port>,
+    control: Option<Port>,
 }
 
 impl Upstream {
@@ -56,23 +49,23 @@ impl Upstream {
         )
         .await?;
         let ports = Arc::new(Ports::new(registry, cdn));
-        let stage = match config.stage_listen {
+        let control = match config.control_listen {
             Some(addr) => {
                 let control = Control { server: Arc::clone(&server), ports: Some(Arc::clone(&ports)) };
                 Some(
                     Port::open(
                         addr,
-                        Origin::Stage,
+                        Origin::Control,
                         None,
                         server.counters.clone(),
-                        dispatch::answer(Origin::Stage, control),
+                        dispatch::answer(Origin::Control, control),
                     )
                     .await?,
                 )
             }
             None => None,
         };
-        Ok(Self { server, ports, stage })
+        Ok(Self { server, ports, control })
     }
 
     /// The address that the registry listens on.
@@ -100,9 +93,9 @@ impl Upstream {
         self.server.project.as_deref()
     }
 
-    /// `http://<address>` of the separate port for `/_stage/`, if there is one.
-    pub fn stage_url(&self) -> Option<String> {
-        self.stage.as_ref().map(|port| format!("http://{}", port.addr()))
+    /// `http://<address>` of the separate port for `/_control/`, if there is one.
+    pub fn control_url(&self) -> Option<String> {
+        self.control.as_ref().map(|port| format!("http://{}", port.addr()))
     }
 
     /// Applies a change, as the HTTP API and scenarios do.
@@ -124,112 +117,6 @@ impl Upstream {
         Control { server: Arc::clone(&self.server), ports: Some(Arc::clone(&self.ports)) }
     }
 
-    /// Puts an image, an index or a bare manifest into a repository and points the tag at it.
-    pub fn push(&self, repository: &str, tag: &str, bundle: impl Into<Bundle>) {
-        let bundle = bundle.into();
-        self.server.repositories.write().expect("the lock is not poisoned").push(repository, tag, bundle);
-    }
-
-    /// Points the tag at a manifest that the repository already has.
-    ///
-    /// # Panics
-    ///
-    /// When the repository has no such manifest.
-    pub fn retag(&self, repository: &str, tag: &str, digest: &str) {
-        let exists = self.server.repositories.write().expect("the lock is not poisoned").retag(repository, tag, digest);
-        assert!(exists, "{repository} has no manifest {digest}");
-    }
-
-    /// Removes a tag, a manifest with its tags, or a blob from a repository.
-    ///
-    /// # Panics
-    ///
-    /// When the repository does not have it.
-    pub fn remove(&self, repository: &str, reference: &str) {
-        let exists = self.server.repositories.write().expect("the lock is not poisoned").remove(repository, reference);
-        assert!(exists, "{repository} has no {reference}");
-    }
-
-    /// The counters since the start or the last reset.
-    pub fn counters(&self) -> Counters {
-        self.server.counters.snapshot()
-    }
-
-    /// Resets all counters to zero, except for requests in flight.
-    pub fn reset_counters(&self) {
-        self.server.counters.reset();
-    }
-
-    /// Logs every request from now on.
-    pub fn start_request_log(&self) {
-        self.server.request_log.begin();
-    }
-
-    /// The requests logged since [`start_request_log`](Self::start_request_log), in order of arrival.
-    pub fn request_log(&self) -> Vec<LoggedRequest> {
-        self.server.request_log.requests()
-    }
-
-    /// Waits until the counters satisfy the condition, and returns them.
-    ///
-    /// # Panics
-    ///
-    /// When that takes more than 60 seconds; the message contains the counters.
-    pub async fn wait_for(&self, condition: impl FnMut(&Counters) -> bool) -> Counters {
-        let mut counters = self.server.counters.subscribe();
-        match timeout(WAIT_TIMEOUT, counters.wait_for(condition)).await {
-            Ok(counters) => counters.expect("the server holds the sender").clone(),
-            Err(_) => {
-                panic!("the counters did not reach the expected state within {WAIT_TIMEOUT:?}: {:#?}", self.counters())
-            }
-        }
-    }
-
-    /// Replaces all faults. Their counts start at zero. Requests that have already arrived keep the old faults.
-    pub fn set_faults(&self, faults: impl IntoIterator<Item = Fault>) {
-        self.server.faults.set(faults.into_iter().collect());
-    }
-
-    /// Adds a fault to the active ones.
-    pub fn add_fault(&self, fault: Fault) {
-        self.server.faults.add(fault);
-    }
-
-    /// The active faults, each with the number of requests that matched it so far, including the skipped ones.
-    pub fn faults(&self) -> Vec<(Fault, u64)> {
-        self.server.faults.list()
-    }
-
-    /// Releases the requests that a fault holds or hangs. Later requests are held again.
-    pub fn release(&self) {
-        self.server.release();
-    }
-
-    /// Changes how fast bodies are sent, including those in progress.
-    pub fn set_bandwidth(&self, bandwidth: Bandwidth) {
-        self.server.bandwidth.set(bandwidth);
-    }
-
-    /// Changes whether blobs are answered with a redirect.
-    pub fn set_redirect(&self, redirect: Option<Redirect>) {
-        *self.server.redirect.write().expect("the lock is not poisoned") = redirect;
-    }
-
-    /// Expires all redirect addresses issued so far; they answer 403.
-    pub fn expire_redirects(&self) {
-        self.server.signature.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Changes how clients authenticate.
-    pub fn set_auth(&self, auth: Auth) {
-        *self.server.auth.write().expect("the lock is not poisoned") = Arc::new(auth);
-    }
-
-    /// Revokes all tokens issued so far.
-    pub fn revoke_tokens(&self) {
-        self.server.tokens.revoke_all();
-    }
-
     /// Takes the upstream down: both ports close their connections and refuse new ones.
     pub async fn stop(&self) {
         self.ports.close().await;
@@ -248,5 +135,13 @@ impl Upstream {
     pub async fn shutdown(self) {
         self.release();
         tokio::join!(self.ports.registry.drain(), self.ports.cdn.drain());
+    }
+}
+
+impl Deref for Upstream {
+    type Target = Server;
+
+    fn deref(&self) -> &Server {
+        &self.server
     }
 }

@@ -89,19 +89,19 @@ async fn a_reset_keeps_requests_in_flight() {
 async fn scripts_read_and_reset_the_counters() {
     let world = World::start().await;
     world.get(&manifest_path("1")).await;
-    let counters = world.get("/_stage/counters").await.bytes().await.unwrap();
+    let counters = world.get("/_control/counters").await.bytes().await.unwrap();
     let counters: serde_json::Value = serde_json::from_slice(&counters).unwrap();
     assert_eq!(counters["requests"]["manifest_get"]["library/demo:1"], 1);
     assert_eq!(counters["statuses"]["200"], 1);
     let post = |path: &str| world.request(reqwest::Method::POST, path).send();
-    assert_eq!(post("/_stage/counters/reset").await.unwrap().status(), 204);
+    assert_eq!(post("/_control/counters/reset").await.unwrap().status(), 204);
     assert_eq!(world.upstream.counters().total(), 0);
 }
 
 #[tokio::test]
 async fn scripts_set_faults() {
     let world = World::start().await;
-    let put = |body: &'static str| world.request(reqwest::Method::PUT, "/_stage/faults").body(body).send();
+    let put = |body: &'static str| world.request(reqwest::Method::PUT, "/_control/faults").body(body).send();
     let faults = r#"[{"kinds":["manifest_get"],"effect":{"status":{"status":503}}}]"#;
     assert_eq!(put(faults).await.unwrap().status(), 204);
     assert_eq!(world.get(&manifest_path("1")).await.status(), 503);

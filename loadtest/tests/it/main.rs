@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod auth;
+mod control;
 mod counters;
 mod distortions;
 mod faults;
@@ -12,6 +13,5 @@ mod pull;
 mod puller;
 mod redirect;
 mod shaping;
-mod stage;
 mod tls;
 mod world;

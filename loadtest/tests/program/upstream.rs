@@ -93,15 +93,15 @@ async fn it_serves_tls_and_prints_the_ca_certificate() {
 
 #[tokio::test]
 async fn a_profile_can_be_combined_with_other_options() {
-    let args = ["--profile", "harbor", "--basic-auth", "u:p", "--stage-listen", "127.0.0.1:0"];
+    let args = ["--profile", "harbor", "--basic-auth", "u:p", "--control-listen", "127.0.0.1:0"];
     let mut program = Running::start(&args);
     let printed = program.printed.join("\n");
     assert!(printed.contains("/proxy/library/demo:latest  sha256:"), "{printed}");
     let url = program.url().to_owned();
     let challenged = client().get(format!("{url}/v2/")).send().await.unwrap();
     assert_eq!(challenged.headers()["www-authenticate"], "Basic realm=\"synthetic\"");
-    let stage = program.printed.iter().find_map(|line| line.strip_prefix("control API: ")).unwrap();
-    assert_eq!(client().post(format!("{stage}down")).send().await.unwrap().status(), 204);
+    let control = program.printed.iter().find_map(|line| line.strip_prefix("control API: ")).unwrap();
+    assert_eq!(client().post(format!("{control}down")).send().await.unwrap().status(), 204);
     assert!(client().get(format!("{url}/v2/")).send().await.is_err());
     assert_eq!(program.terminate(), Some(0));
 }

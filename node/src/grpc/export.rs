@@ -3,7 +3,7 @@
 use std::io;
 
 use futures::Stream;
-use roadstead_proto::wire::pb::admin::v1 as pb;
+use roadstead_rpc::pb::admin::v1 as pb;
 use tonic::Status;
 
 use crate::blocking::blocking;

@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
-use roadstead_proto::domain::limits;
-use roadstead_proto::meta::{Leases as _, MetaError};
-use roadstead_proto::rpc::status::to_status;
-use roadstead_proto::rpc::{Guard, ProcessRole};
-use roadstead_proto::wire::pb::meta::v1 as pb;
-use roadstead_proto::wire::pb::meta::v1::leases_server::{Leases, LeasesServer};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::{Leases as _, MetaError};
+use roadstead_proto::pb::meta::v1 as pb;
+use roadstead_proto::pb::meta::v1::leases_server::{Leases, LeasesServer};
 use roadstead_proto::wire::{AwaitRelease, KeepAlive, Record};
+use roadstead_rpc::status::to_status;
+use roadstead_rpc::{Guard, ProcessRole};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::meta::malformed;
-use crate::local::LocalMeta;
+use crate::local_metadata::LocalMeta;
 
 /// The lease service over a member's metadata. Waits end with `stop`.
 pub(super) fn service(meta: Arc<LocalMeta>, guard: Guard, stop: CancellationToken) -> LeasesServer<impl Leases> {

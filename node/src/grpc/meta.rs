@@ -5,23 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
-use roadstead_proto::domain::command::Proposal;
-use roadstead_proto::domain::epoch::Revision;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::{MetaError, MetaStore as _};
-use roadstead_proto::rpc::revision::{behind, behind_because, put_revision, revision_of};
-use roadstead_proto::rpc::spans::{served, trace_of};
-use roadstead_proto::rpc::status::to_status;
-use roadstead_proto::rpc::{Guard, ProcessRole};
-use roadstead_proto::wire::pb::meta::v1 as pb;
-use roadstead_proto::wire::pb::meta::v1::meta_server::{Meta, MetaServer};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Proposal;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore as _};
+use roadstead_proto::pb::meta::v1 as pb;
+use roadstead_proto::pb::meta::v1::meta_server::{Meta, MetaServer};
 use roadstead_proto::wire::{DecodeError, ReadRequest, Record};
+use roadstead_rpc::revision::{behind, behind_because, put_revision, revision_of};
+use roadstead_rpc::spans::{served, trace_of};
+use roadstead_rpc::status::to_status;
+use roadstead_rpc::{Guard, ProcessRole};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use crate::Node;
-use crate::local::LocalMeta;
+use crate::local_metadata::LocalMeta;
 
 /// How long a member that is behind the client's last seen revision tries to catch up before it refers the client to
 /// another member. A member that follows a leader needs one round trip and one write to its disk.

@@ -1,15 +1,7 @@
 //! The services of a node, over a network.
 //!
-//! | file | service | who may call it |
-//! |---|---|---|
-//! | `meta` | reads, proposals and watches; how long a member that is behind tries to catch up | gateways |
-//! | `lease` | session keep-alives, and waits for the release of a lease | gateways |
-//! | `raft` | log entries, votes, snapshots, joining the group; refuses messages of other groups | nodes |
-//! | `admin` | changes of the group, status, backup; forwards calls to the leader | admins, forwarding nodes; gateways only for the status |
-//! | `export` | – | streams the metadata as a snapshot file, for backups through `admin` |
-//!
 //! This file decides how long calls in progress may take when the server stops. How a certificate proves a role is decided in
-//! `roadstead_proto::rpc`.
+//! `roadstead_rpc`.
 
 mod admin;
 mod export;
@@ -23,10 +15,10 @@ use std::time::Duration;
 
 use futures::Stream;
 use futures::future::BoxFuture;
-use roadstead_proto::domain::limits;
-use roadstead_proto::rpc::{Connection, Guard, Identity, listen};
-use roadstead_proto::wire::pb::admin::v1::admin_server::AdminServer;
-use roadstead_proto::wire::pb::raft::v1::raft_server::RaftServer;
+use roadstead_proto::limits;
+use roadstead_rpc::pb::admin::v1::admin_server::AdminServer;
+use roadstead_rpc::pb::raft::v1::raft_server::RaftServer;
+use roadstead_rpc::{Connection, Guard, Identity, listen};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;

@@ -1,19 +1,22 @@
 //! The raft RPCs that other members send to this one.
+//!
+//! Every message names the group and the receiver, and a member rejects messages that are not for it. If an address was reassigned to
+//! another node, the result is an error and no loss of data.
 
 use std::io;
 
 use openraft::async_runtime::WatchReceiver;
-use roadstead_proto::rpc::ProcessRole;
-use roadstead_proto::wire::pb::raft::v1 as pb;
-use roadstead_proto::wire::pb::raft::v1::raft_server::Raft;
+use roadstead_rpc::ProcessRole;
+use roadstead_rpc::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1::raft_server::Raft;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Service;
 use crate::blocking::blocking;
-use crate::group_name::{AdoptError, Misdirected};
 use crate::membership::JoinError;
 use crate::raft::codec::StoredValue;
 use crate::raft::{Snapshot, wire};
+use crate::raft_group::name::{AdoptError, Misdirected};
 
 impl Service {
     /// Accepts a raft message only if it comes from a node of this group and is addressed to this member.
@@ -29,7 +32,7 @@ impl Service {
     }
 
     fn time(&self) -> u64 {
-        self.node.meta().clock.own_time().0
+        self.node.meta().clock.now().0
     }
 }
 
@@ -66,21 +69,21 @@ impl Raft for Service {
         })?;
         self.node.membership().leadership.record_contact();
         let response = self.node.group().append_entries(rpc).await.map_err(stopped)?;
-        Ok(Response::new(pb::AppendResponse { time: Some(self.time()), ..wire::append_response(response) }))
+        Ok(Response::new(pb::AppendResponse { time: self.time(), ..wire::append_response(response) }))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let (_, message) = self.admit(request, |message| message.envelope.take())?;
         let rpc = wire::vote_request_from(message).map_err(decode_error)?;
         let response = self.node.group().vote(rpc).await.map_err(stopped)?;
-        Ok(Response::new(pb::VoteResponse { time: Some(self.time()), ..wire::vote_response(&response) }))
+        Ok(Response::new(pb::VoteResponse { time: self.time(), ..wire::vote_response(&response) }))
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let (_, message) = self.admit(request, |message| message.envelope.take())?;
         let rpc = wire::vote_request_from(message).map_err(decode_error)?;
         let response = self.node.group().pre_vote(rpc).await.map_err(stopped)?;
-        Ok(Response::new(pb::VoteResponse { time: Some(self.time()), ..wire::vote_response(&response) }))
+        Ok(Response::new(pb::VoteResponse { time: self.time(), ..wire::vote_response(&response) }))
     }
 
     async fn transfer_leader(

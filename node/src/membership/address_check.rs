@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use roadstead_proto::rpc::{Dialer, ProcessRole};
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1 as pb;
+use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::time::timeout;
 
 use super::error::MembershipError;
-use crate::group_name::{GroupName, Misdirected};
 use crate::raft::network::raft_client;
+use crate::raft_group::name::{GroupName, Misdirected};
 
 /// Time limit for a call to another node that needs no quorum.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,6 +40,6 @@ pub(crate) async fn verify_address(
 pub(crate) fn remote_error(status: &tonic::Status) -> String {
     match status.code() {
         tonic::Code::FailedPrecondition | tonic::Code::PermissionDenied => status.message().to_owned(),
-        _ => roadstead_proto::rpc::status::from_status(status).to_string(),
+        _ => roadstead_rpc::status::from_status(status).to_string(),
     }
 }

@@ -2,8 +2,8 @@
 
 use openraft::errors::ForwardToLeader;
 
-use crate::group_name::AdoptError;
 use crate::raft::Types;
+use crate::raft_group::name::AdoptError;
 
 /// Why the group was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -7,14 +7,14 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{Instant as _, RaftMetrics};
-use roadstead_proto::domain::limits;
+use roadstead_proto::limits;
 use tokio::time::{Instant, timeout};
 
 use super::error::{MembershipError, no_quorum, not_leader, unavailable};
 use crate::Timing;
-use crate::group_name::GroupName;
 use crate::raft::config::by_heartbeats;
 use crate::raft::{Group, Types};
+use crate::raft_group::name::GroupName;
 use crate::store::disk::Disk;
 
 /// Knows whether this member leads, and whether it hears from the leader.

@@ -4,12 +4,24 @@
 //! before and after: a new node learns the group's name before it receives entries, it has the log before it gets a
 //! vote, and a leader transfers the leadership before it stops or is removed.
 //!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `mod.rs` | found a group; add and remove members; transfer the leadership: conditions and time limits |
-//! | `leadership` | whether this member leads, and whether its state is current enough for watchers |
-//! | `address_check` | whether a member is reached at an address, and the time limit for calls to other members |
-//! | `error` | why a change of the group fails or a node refuses to join, with the error texts |
+//! # Adding and replacing a member
+//!
+//! The node must answer under its number and its own address, and have no log and no vote. It joins as a learner, and gets a vote
+//! once it has caught up. It stands for no election before its log has reached the time of its invitation, because earlier
+//! memberships may have its number as a voter. A member that lost its directory has lost the record of its votes, so the group does
+//! not talk to it until it is removed.
+//!
+//! # Why a removed number can be used again
+//!
+//! The node may have voted and acknowledged entries under that number. Let C be the members before the removal, and C' those without
+//! the node. A majority of C, less the node itself, and a majority of C' always share a member other than the node. The removal is
+//! committed by a majority of C', and the node is added after that. A node that still uses C therefore needs a member that has the
+//! removal. That member refuses its vote to a candidate with a shorter log, and its acknowledgement to an older leader. So a vote or
+//! an acknowledgement that the node gives twice decides nothing. A log id contains the term *and* the node, so that entries of two
+//! leaders of one term never have the same id.
+//!
+//! Only the current leader may invite a node. An outdated leader might not know yet that a node is a voter, and could give the
+//! group's name to it after it lost its directory. The leader therefore confirms its quorum before the invitation.
 
 mod address_check;
 mod error;
@@ -22,8 +34,8 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
 use openraft::{BasicNode, ChangeMembers, RaftMetrics};
-use roadstead_proto::rpc::{Dialer, ProcessRole};
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1 as pb;
+use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::address_check::verify_address;
@@ -35,9 +47,9 @@ pub(crate) use self::leadership::Leadership;
 use self::leadership::most_up_to_date;
 use crate::Timing;
 use crate::blocking::blocking;
-use crate::group_name::{AdoptError, GroupName, new_name};
 use crate::raft::network::raft_client;
 use crate::raft::{self, Group, LogId, Types};
+use crate::raft_group::name::{AdoptError, GroupName, new_name};
 use crate::stop_reason::StopReason;
 
 /// Time limit for a new member to catch up. A snapshot of ten million entries over a slow link takes minutes.

@@ -7,9 +7,9 @@ use std::io;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{BasicNode, EntryPayload};
 use prost::Message;
-use roadstead_proto::domain::command::Proposal;
+use roadstead_proto::metadata::command::Proposal;
 use roadstead_proto::wire::Record;
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1 as pb;
 
 use super::{Entry, LogId, Membership, Payload, StoredMembership, Vote, Write};
 use crate::store::files::{damaged, failed};

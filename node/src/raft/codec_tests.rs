@@ -2,9 +2,9 @@
 
 use openraft::entry::RaftEntry;
 use proptest::prelude::*;
-use roadstead_proto::domain::command::Command;
-use roadstead_proto::domain::lease::SessionId;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::lease::SessionId;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::time::Timestamp;
 
 use super::*;
 

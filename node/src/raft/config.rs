@@ -1,4 +1,12 @@
 //! openraft's settings for a member.
+//!
+//! A follower starts an election when it has received nothing for `election_max` (the leader's lease) plus a random time between
+//! `election_min` and `election_max`. A vote counts if it arrives within `election_min`. A member syncs its disk before it votes, so
+//! with a shorter limit a cluster on busy disks has no leader.
+//!
+//! The answer to a heartbeat counts within `heartbeat_timeout`, which limits the round trip between the members of a quorum. openraft
+//! has one setting for that limit and for the interval, so the leader triggers heartbeats itself. A higher limit would need longer
+//! election timeouts.
 
 use std::time::Duration;
 

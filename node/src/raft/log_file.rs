@@ -17,7 +17,7 @@ use super::{Entry, LogId, Vote};
 use crate::config::Compaction;
 use crate::store::disk::Disk;
 use crate::store::files::{Closed, OpenDatabase, damaged, failed, open_database};
-use crate::store::keys::{COMMITTED, ENTRIES, FACTS, LOG_CACHE_BYTES, LOG_FILE, LOG_FORMAT, PURGED, VOTE};
+use crate::store::keys::{COMMITTED, ENTRIES, FACTS, LOG_CACHE_BYTES, LOG_FILE, PURGED, VOTE};
 
 /// The log file, together with changes that are not written yet.
 pub(crate) struct LogFile {
@@ -91,7 +91,7 @@ impl LogFile {
     ) -> io::Result<(Self, Closed)> {
         let create_tables = |write: &WriteTransaction| write.open_table(ENTRIES).map(drop);
         let path = directory.join(LOG_FILE);
-        let (database, closed) = open_database(disk, &path, LOG_CACHE_BYTES, LOG_FORMAT, create_tables)?;
+        let (database, closed) = open_database(disk, &path, LOG_CACHE_BYTES, create_tables)?;
         let tail = load_tail(&database.begin_read().map_err(failed)?)?;
         let growth = tail.estimate_bytes_after(covered, std::fs::metadata(&path)?.len());
         let compactor = Arc::new(Compactor::new(compaction.clone(), growth));

@@ -3,6 +3,9 @@
 //! Each batch is one transaction without fsync. It updates the rows, the applied index and the membership together.
 //! After a crash raft applies again from the index in the state file. See [`StateFile`] for when that index becomes
 //! durable.
+//!
+//! A node that cannot read an entry stops, and says why. If it skipped the entry, its rows would diverge from those of the other
+//! nodes. After its upgrade it continues from the same position.
 
 use std::io;
 use std::sync::Arc;
@@ -12,9 +15,9 @@ use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::epoch::Revision;
 use roadstead_proto::offload::offload;
-use roadstead_proto::state::apply;
+use roadstead_state::apply;
 
 use super::codec::StoredValue;
 use super::compaction::Compactor;

@@ -1,20 +1,5 @@
 //! Raft on disk: openraft's types, storage and network, and their encoding.
 //!
-//! | file | contents |
-//! |---|---|
-//! | [`config`] | openraft's settings: pre-votes, size of requests, when it asks for a snapshot |
-//! | [`codec`] | raft's stored values (entry, vote, membership) to and from protobuf |
-//! | [`log`] | the log as openraft reads and appends it; how many bytes one replication request has |
-//! | [`log_file`] | opens the log file, and keeps entries readable that are not written yet; its first write error |
-//! | [`writer`] | writes the log: one fsync for all waiting writes, their maximum number, deletion of purged entries |
-//! | [`machine`] | applies committed entries: how many at once, after how many a checkpoint follows; installs snapshots |
-//! | [`compaction`] | when the log is compacted into a snapshot |
-//! | [`snapshot`] | the snapshot file: its format, how it is written and exported, how damage is detected |
-//! | `sync_guard` | how many bytes of a new snapshot may be unsynced |
-//! | [`network`] | calls to other members: their address, timeouts, when a stalled snapshot transfer is aborted |
-//! | [`slow_members`] | when a member is reported because its answers come too late |
-//! | [`wire`] | raft's messages between members to and from protobuf |
-//!
 //! The defaults of compaction and of the election timeouts are in `crate::config`. Calls from other members arrive in
 //! `crate::grpc::raft`.
 
@@ -33,8 +18,8 @@ pub(crate) mod writer;
 
 use std::fmt;
 
-use roadstead_proto::domain::command::Proposal;
-use roadstead_proto::domain::outcome::Applied;
+use roadstead_proto::metadata::command::Proposal;
+use roadstead_proto::metadata::outcome::Applied;
 
 openraft::declare_raft_types!(
     /// The types of this raft group. `LeaderId` is openraft's default: a log id names term and node.

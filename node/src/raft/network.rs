@@ -20,19 +20,18 @@ use futures::future::{Either, select};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::metrics::RaftServerMetrics;
-use openraft::network::RPCOption;
-use openraft::network::RPCTypes;
+use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use prost::Message as _;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::rpc::{Dialer, ProcessRole};
-use roadstead_proto::wire::pb::raft::v1 as pb;
-use roadstead_proto::wire::pb::raft::v1::raft_client::RaftClient;
+use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+use roadstead_rpc::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
+use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -42,8 +41,8 @@ use super::slow_members::SlowMembers;
 use super::snapshot::SnapshotFile;
 use super::{Snapshot, Types, Vote, wire};
 use crate::blocking::blocking;
-use crate::clock::ClusterClock;
-use crate::group_name::GroupName;
+use crate::clock_skew::ClockSkew;
+use crate::raft_group::name::GroupName;
 
 /// Time limit for an append with entries. openraft's own limit is that of a heartbeat, which is shorter than an
 /// fsync on a busy disk: the same entries would be sent again and again.
@@ -67,7 +66,7 @@ pub(crate) struct Peers {
     name: Arc<GroupName>,
     dialer: Dialer,
     /// Receives the times of the other members.
-    clock: Arc<ClusterClock>,
+    skew: Arc<ClockSkew>,
     /// Set once raft has started.
     membership: Arc<OnceLock<MembershipWatch>>,
     /// Members whose last call failed. Only changes are logged.
@@ -81,9 +80,9 @@ impl Peers {
         name: Arc<GroupName>,
         dialer: Dialer,
         slow: Arc<SlowMembers>,
-        clock: Arc<ClusterClock>,
+        skew: Arc<ClockSkew>,
     ) -> Self {
-        Self { node_id, name, dialer, clock, membership: Arc::default(), unreachable: Arc::default(), slow }
+        Self { node_id, name, dialer, skew, membership: Arc::default(), unreachable: Arc::default(), slow }
     }
 
     /// Sets the membership in which addresses are looked up from now on.
@@ -136,11 +135,8 @@ impl Peer {
         self.peers.name.envelope(self.target)
     }
 
-    /// Members of the previous version send no time.
-    fn record_time(&self, time: Option<u64>) {
-        if let Some(time) = time {
-            self.peers.clock.record(format!("node {}", self.target), Timestamp(time));
-        }
+    fn record_time(&self, time: u64) {
+        self.peers.skew.record(format!("node {}", self.target), Timestamp(time));
     }
 
     fn client(&self, address: &str) -> Result<RaftClient<Channel>, Unreachable<Types>> {
@@ -163,7 +159,7 @@ impl Peer {
                 Ok(response.into_inner())
             }
             Ok(Err(status)) => {
-                let error = roadstead_proto::rpc::status::from_status(&status).to_string();
+                let error = roadstead_rpc::status::from_status(&status).to_string();
                 self.peers.log_reachability(self.target, &address, Some(&error));
                 Err(Unreachable::from_string(error).into())
             }

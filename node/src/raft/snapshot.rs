@@ -11,14 +11,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use prost::Message;
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
+use roadstead_rpc::pb::raft::v1 as pb;
 use sha2::{Digest, Sha256};
 
 use super::codec::StoredValue;
 use super::sync_guard::SyncGuard;
 use super::{LogId, Snapshot, SnapshotMeta, StoredMembership};
 use crate::store::files::{damaged, failed, replace};
-use crate::store::keys::{PART_SUFFIX, SNAPSHOT_FILE, SNAPSHOT_FORMAT};
+use crate::store::keys::{PART_SUFFIX, SNAPSHOT_FILE};
 use crate::store::rows::TABLE_ID_BYTES;
 use crate::store::state::{AppliedState, View};
 
@@ -181,7 +182,7 @@ impl Incoming {
 
 fn header_record(applied_state: &AppliedState) -> pb::snapshot_record::Record {
     pb::snapshot_record::Record::Header(pb::SnapshotHeader {
-        format: SNAPSHOT_FORMAT,
+        format: FORMAT_VERSION,
         last_applied: applied_state.applied,
         membership: applied_state.membership.clone(),
     })
@@ -293,12 +294,7 @@ impl Reader {
         let Some(pb::snapshot_record::Record::Header(header)) = decode_record(&bytes)? else {
             return Err(damaged("the snapshot does not begin with a header"));
         };
-        if header.format != SNAPSHOT_FORMAT {
-            return Err(damaged(format!(
-                "the snapshot has format {}, but this release reads only format {SNAPSHOT_FORMAT}",
-                header.format
-            )));
-        }
+        OtherFormat::check(header.format).map_err(failed)?;
         hash.update(&bytes);
         Ok(Self { input, header, hash, rows: 0 })
     }

@@ -1,7 +1,7 @@
 //! Tests of the snapshot file: its bytes, and the rejection of invalid files.
 
-use roadstead_proto::state::rows::RowsMut;
-use roadstead_proto::state::table::Table;
+use roadstead_state::rows::RowsMut;
+use roadstead_state::table::Table;
 use tempfile::TempDir;
 
 use super::*;
@@ -65,7 +65,7 @@ impl Fixture {
 fn the_bytes_of_a_snapshot_are_pinned() {
     let fixture = Fixture::with_rows(5);
     fixture.build();
-    let header = "100a0e0801" /* format 1 */.to_owned() + "1206080110011805" /* applied */ + "1a021200" /* membership */;
+    let header = "100a0e0802" /* format 2 */.to_owned() + "1206080110011805" /* applied */ + "1a021200" /* membership */;
     let rows = "0a12080802" /* groups */.to_owned() + "12016b1a0176" + "0e120c080c" /* tags */ + "12080000000000000005";
     let content = header + &rows;
     let bytes = fixture.bytes();

@@ -8,7 +8,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1 as pb;
 
 use super::codec::{StoredValue, missing};
 use super::{Entry, LogId, Types, Vote};
@@ -55,7 +55,7 @@ pub(crate) fn append_response(answer: AppendEntriesResponse<Types>) -> pb::Appen
         AppendEntriesResponse::Conflict => Answer::Conflict(pb::Conflict {}),
         AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(vote.to_message()),
     };
-    pb::AppendResponse { time: None, answer: Some(answer) }
+    pb::AppendResponse { time: 0, answer: Some(answer) }
 }
 
 pub(super) fn append_response_from(message: pb::AppendResponse) -> io::Result<AppendEntriesResponse<Types>> {
@@ -85,7 +85,7 @@ pub(crate) fn vote_request_from(message: pb::VoteRequest) -> io::Result<VoteRequ
 
 pub(crate) fn vote_response(answer: &VoteResponse<Types>) -> pb::VoteResponse {
     pb::VoteResponse {
-        time: None,
+        time: 0,
         vote: Some(answer.vote.to_message()),
         granted: answer.vote_granted,
         last_log: answer.last_log_id.map(|id| id.to_message()),

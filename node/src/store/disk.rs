@@ -7,6 +7,10 @@
 //! 2. The next sync writes them in order, and waits as long as the disk is full. A commit ends only after it.
 //!
 //! Syncs wait only while the member runs. A start and a stop fail instead: see [`Disk::allow_waits`].
+//!
+//! While the disk is full, the member refuses new writes and keep-alives at once, so that gateways do not wait for leases, and a
+//! leader transfers the leadership. The member cannot save its vote for the new leader, so its raft instance may stand still. When
+//! there is space again, it catches up like a member that was partitioned.
 
 use std::collections::VecDeque;
 use std::fmt;

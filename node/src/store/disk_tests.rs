@@ -4,9 +4,9 @@ use std::sync::mpsc;
 use std::thread;
 
 use proptest::prelude::*;
-use roadstead_proto::state::rows::{Rows, RowsMut};
-use roadstead_proto::state::table::Table;
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1 as pb;
+use roadstead_state::rows::{Rows, RowsMut};
+use roadstead_state::table::Table;
 use tempfile::TempDir;
 
 use super::*;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use prost::Message;
 use redb::{Builder, Database, ReadableDatabase, TableError, WriteTransaction};
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
+use roadstead_rpc::pb::raft::v1 as pb;
 use tokio::sync::oneshot;
 
 use super::disk::Disk;
@@ -112,7 +113,6 @@ pub(crate) fn open_database(
     disk: &Arc<Disk>,
     path: &Path,
     cache: usize,
-    format: u32,
     create_tables: CreateTables,
 ) -> io::Result<(OpenDatabase, Closed)> {
     let is_new = !path.exists();
@@ -120,7 +120,7 @@ pub(crate) fn open_database(
     let mut builder = Builder::new();
     builder.set_cache_size(cache);
     let database = disk.open(&builder, file, path).map_err(failed)?;
-    check_format(&database, path, format, create_tables)?;
+    check_format(&database, create_tables)?;
     if is_new {
         sync_directory(path.parent().unwrap_or(Path::new(".")))?;
     }
@@ -128,7 +128,7 @@ pub(crate) fn open_database(
     Ok((OpenDatabase { database, _closed: sender }, Closed(receiver)))
 }
 
-fn check_format(database: &Database, path: &Path, expected: u32, create_tables: CreateTables) -> io::Result<()> {
+fn check_format(database: &Database, create_tables: CreateTables) -> io::Result<()> {
     let found = match database.begin_read().map_err(failed)?.open_table(FACTS) {
         Ok(facts) => redb::ReadableTable::get(&facts, FORMAT).map_err(failed)?.map(|value| value.value().to_vec()),
         Err(redb::TableError::TableDoesNotExist(_)) => None,
@@ -137,17 +137,11 @@ fn check_format(database: &Database, path: &Path, expected: u32, create_tables: 
     match found {
         Some(bytes) => {
             let version = pb::FileFormat::decode(bytes.as_slice()).map_err(failed)?.version;
-            if version == expected {
-                return Ok(());
-            }
-            Err(damaged(format!(
-                "{} has format {version}, but this release reads only format {expected}",
-                path.display()
-            )))
+            OtherFormat::check(version).map_err(failed)
         }
         None => {
             let write = database.begin_write().map_err(failed)?;
-            let format = pb::FileFormat { version: expected }.encode_to_vec();
+            let format = pb::FileFormat { version: FORMAT_VERSION }.encode_to_vec();
             write.open_table(FACTS).map_err(failed)?.insert(FORMAT, format.as_slice()).map_err(failed)?;
             create_tables(&write).map_err(failed)?;
             write.commit().map_err(failed)

@@ -1,10 +1,10 @@
-//! The names of all files, tables and keys on disk. They must never change, because existing directories use them.
+//! The names of all files, tables and keys on disk. A change of them needs another format version.
 //!
 //! | file | table | key | value (`raft.proto`) |
 //! |---|---|---|---|
 //! | `log.redb` | `entries` | log index | `Entry` |
 //! | `log.redb` | `facts` | `format`, `vote`, `committed`, `purged` | `FileFormat`, `Vote`, `LogId`, `LogId` |
-//! | `state.redb` | `rows` | table id (2 bytes, big-endian), row key | as in `roadstead_proto::state::table` |
+//! | `state.redb` | `rows` | table id (2 bytes, big-endian), row key | as in `roadstead_state::table` |
 //! | `state.redb` | `facts` | `format`, `applied`, `membership` | `FileFormat`, `LogId`, `StoredMembership` |
 //! | `snapshot` | – | – | length-delimited `SnapshotRecord` |
 //! | `marker` | – | – | `NodeMarker` |
@@ -47,15 +47,6 @@ pub(crate) const PURGED: &str = "purged";
 pub(crate) const APPLIED: &str = "applied";
 /// [`FACTS`] of the state: the last membership among the applied entries.
 pub(crate) const MEMBERSHIP: &str = "membership";
-
-/// Version of `log.redb`.
-pub(crate) const LOG_FORMAT: u32 = 1;
-/// Version of `state.redb`.
-pub(crate) const STATE_FORMAT: u32 = 1;
-/// Version of a snapshot.
-pub(crate) const SNAPSHOT_FORMAT: u32 = 1;
-/// Version of the directory as a whole.
-pub(crate) const DIRECTORY_FORMAT: u32 = 1;
 
 /// Page cache of `log.redb`. Only the end of the log is read, by apply and by replication.
 pub(crate) const LOG_CACHE_BYTES: usize = 32 << 20;

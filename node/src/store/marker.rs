@@ -5,10 +5,11 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use prost::Message;
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
+use roadstead_rpc::pb::raft::v1 as pb;
 
-use super::files::{damaged, failed, part_of, replace};
-use super::keys::{DIRECTORY_FORMAT, LOCK_FILE, MARKER_FILE};
+use super::files::{failed, part_of, replace};
+use super::keys::{LOCK_FILE, MARKER_FILE};
 
 /// Held while the process uses the directory. The operating system releases it with the process, so that a crash leaves
 /// no stale lock.
@@ -47,13 +48,7 @@ pub(crate) fn read(directory: &Path) -> io::Result<Option<Marker>> {
         Err(error) => return Err(error),
     };
     let marker = pb::NodeMarker::decode(bytes.as_slice()).map_err(failed)?;
-    if marker.format != DIRECTORY_FORMAT {
-        return Err(damaged(format!(
-            "{} has format {}, but this release reads only format {DIRECTORY_FORMAT}",
-            directory.display(),
-            marker.format
-        )));
-    }
+    OtherFormat::check(marker.format).map_err(failed)?;
     Ok(Some(Marker { cluster: marker.cluster, node: marker.node, joined_after: marker.joined_after }))
 }
 
@@ -63,7 +58,7 @@ pub(crate) fn write(directory: &Path, marker: &Marker) -> io::Result<()> {
     let path = directory.join(MARKER_FILE);
     let part = part_of(&path);
     let message = pb::NodeMarker {
-        format: DIRECTORY_FORMAT,
+        format: FORMAT_VERSION,
         cluster: marker.cluster.clone(),
         node: marker.node,
         joined_after: marker.joined_after,

@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use redb::{ReadableTable, Table as WritableTable};
-use roadstead_proto::state::rows::{Row, RowVisitor, Rows, RowsError, RowsMut};
-use roadstead_proto::state::table::Table;
+use roadstead_state::rows::{Row, Rows, RowsError, RowsMut};
+use roadstead_state::table::Table;
 
 /// Length of the table id in front of each key.
 pub(crate) const TABLE_ID_BYTES: usize = 2;
@@ -64,18 +64,6 @@ impl Rows for ReadRows {
 
     fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
         scan(&self.0, table, prefix, after, limit)
-    }
-
-    fn visit(&self, table: Table, prefix: &[u8], visitor: RowVisitor<'_>) -> Result<(), RowsError> {
-        let prefix = full_key(table, prefix);
-        for row in self.0.range::<&[u8]>(prefix.as_slice()..).map_err(RowsError::new)? {
-            let (key, value) = row.map_err(RowsError::new)?;
-            if !key.value().starts_with(&prefix) {
-                break;
-            }
-            visitor(&key.value()[TABLE_ID_BYTES..], value.value())?;
-        }
-        Ok(())
     }
 }
 

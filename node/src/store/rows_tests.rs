@@ -1,7 +1,7 @@
 //! Checks that rows in a file behave like rows in memory.
 
 use proptest::prelude::*;
-use roadstead_proto::meta::memory::MemoryRows;
+use roadstead_state::memory::MemoryRows;
 use tempfile::TempDir;
 
 use super::*;

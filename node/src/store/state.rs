@@ -15,11 +15,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use prost::Message;
 use redb::{Durability, ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
-use roadstead_proto::wire::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1 as pb;
 
 use super::disk::Disk;
 use super::files::{Closed, OpenDatabase, failed, open_database, part_of, replace};
-use super::keys::{APPLIED, FACTS, MEMBERSHIP, ROWS, STATE_CACHE_BYTES, STATE_FILE, STATE_FORMAT};
+use super::keys::{APPLIED, FACTS, MEMBERSHIP, ROWS, STATE_CACHE_BYTES, STATE_FILE};
 use super::rows::{ReadRows, WriteRows};
 
 /// The log position and the membership that the rows reflect.
@@ -230,7 +230,7 @@ impl WriteRows<'_> {
 
 fn open(disk: &Arc<Disk>, path: &Path) -> io::Result<CurrentDatabase> {
     let create_tables = |write: &WriteTransaction| write.open_table(ROWS).map(drop);
-    let (database, closed) = open_database(disk, path, STATE_CACHE_BYTES, STATE_FORMAT, create_tables)?;
+    let (database, closed) = open_database(disk, path, STATE_CACHE_BYTES, create_tables)?;
     Ok(CurrentDatabase { database: Arc::new(database), closed })
 }
 

@@ -1,7 +1,7 @@
 //! Tests of durability and of the replacement of the state file.
 
-use roadstead_proto::state::rows::{Rows, RowsMut};
-use roadstead_proto::state::table::Table;
+use roadstead_state::rows::{Rows, RowsMut};
+use roadstead_state::table::Table;
 use tempfile::TempDir;
 
 use super::*;

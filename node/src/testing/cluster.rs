@@ -15,8 +15,8 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use roadstead_proto::clock::{Clock, SystemClock};
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::MetaStore;
+use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::offload::offload;
 
 use super::full_disk::FullDisk;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use roadstead_proto::domain::epoch::Revision;
+use roadstead_proto::epoch::Revision;
 
 use crate::Compaction;
 use crate::raft::Types;

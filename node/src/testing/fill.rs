@@ -9,22 +9,23 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use roadstead_proto::domain::configuration::Configuration;
-use roadstead_proto::domain::digest::{Algorithm, Digest};
-use roadstead_proto::domain::entry::{
+use roadstead_proto::cache::entry::{
     BlobLocation, ContentAccess, ContentKind, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage,
 };
-use roadstead_proto::domain::epoch::{FencingToken, Revision};
-use roadstead_proto::domain::image::{Reference, RepositoryName};
-use roadstead_proto::domain::media::{MediaType, OCI_MANIFEST};
-use roadstead_proto::domain::registry::{RegionId, Registry};
-use roadstead_proto::domain::row::LastUse;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::domain::upstream::Upstream;
-use roadstead_proto::state::read;
-use roadstead_proto::state::rows::{RowsError, RowsMut as _};
-use roadstead_proto::state::table::{self, Table};
+use roadstead_proto::cache::object::{GroupUsage, StoreUsage, StoredObject};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{RegionId, Registry};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::epoch::{FencingToken, Revision};
+use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::media_type::{MediaType, OCI_MANIFEST};
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::metadata::row::{EntryCount, Indexed, LastUse};
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
+use roadstead_state::read;
+use roadstead_state::rows::{RowsError, RowsMut as _};
+use roadstead_state::table::{self, Table};
 
 use crate::store::disk::Disk;
 use crate::store::files::{damaged, failed};
@@ -35,8 +36,6 @@ use crate::store::state::StateFile;
 pub const ENTRIES_PER_IMAGE: u64 = 8;
 /// Number of tags in each generated repository.
 const TAGS_PER_REPOSITORY: u64 = 10;
-/// The first table after those that are filled.
-const FIRST_UNFILLED: Table = Table::Sessions;
 
 /// Adds `entries` cache entries to the state of a stopped member. Returns the number of rows written. The state must
 /// have one registry with one upstream.
@@ -50,14 +49,8 @@ pub fn fill(directory: &Path, entries: u64) -> io::Result<u64> {
     let images = Images::new(&configuration, entries)?;
     let mut rows = 0;
     state.replace(|new| {
-        let before = |key: &[u8]| key < &FIRST_UNFILLED.id().to_be_bytes()[..];
-        old.for_each(|key, value| if before(key) { new.put_whole(key, value) } else { Ok(()) })?;
+        old.for_each(|key, value| new.put_whole(key, value))?;
         rows = images.write(new).map_err(failed)?;
-        // Without the progress of the indexes, a gateway adds the entries to them, as after an upgrade.
-        let is_index = |key: &[u8]| {
-            [Table::Indexing, Table::ObjectIndexing].iter().any(|table| key.starts_with(&table.id().to_be_bytes()))
-        };
-        old.for_each(|key, value| if before(key) || is_index(key) { Ok(()) } else { new.put_whole(key, value) })?;
         old.applied_state()
     })?;
     Ok(rows)
@@ -131,6 +124,11 @@ impl<'a> Images<'a> {
         repository(entry / ENTRIES_PER_IMAGE / TAGS_PER_REPOSITORY)
     }
 
+    fn entry(&self, entry: u64) -> EntryRef {
+        let reference = Reference::Digest(self.digest(entry));
+        EntryRef { upstream: self.upstream.id, repository: self.repository_of(entry), reference }
+    }
+
     /// The first entry of an image is its manifest.
     fn kind(entry: u64) -> ContentKind {
         if entry.is_multiple_of(ENTRIES_PER_IMAGE) { ContentKind::Manifest } else { ContentKind::Blob }
@@ -194,18 +192,35 @@ impl<'a> Images<'a> {
             put(Table::Descriptors, table::content_key(id, &self.repository_of(entry), &digest), descriptor.encode())?;
         }
         for entry in 0..self.entries() {
-            let entry_ref = EntryRef {
-                upstream: id,
-                repository: self.repository_of(entry),
-                reference: Reference::Digest(self.digest(entry)),
-            };
             let usage = Usage { downloads: entry % 1000, downloaded_at: Timestamp(1) };
-            put(Table::Usage, table::entry_key(&entry_ref), usage.encode())?;
+            put(Table::Usage, table::entry_key(&self.entry(entry)), usage.encode())?;
         }
         for entry in 0..self.entries() {
-            let key = table::delivery_key(&self.upstream.settings.url.base(), &self.digest(entry));
-            put(Table::Deliveries, key, LastUse { at: Timestamp(1) }.encode())?;
+            let key = table::digest_origin_key(&self.upstream.settings.url.base(), &self.digest(entry));
+            put(Table::DigestOrigins, key, LastUse { at: Timestamp(1) }.encode())?;
         }
+        let Upstream { epoch, group, .. } = *self.upstream;
+        let queue = table::group_queue(&self.region, group, false);
+        for entry in 0..self.entries() {
+            let (digest, kind, last_used) = (self.digest(entry), Self::kind(entry), Timestamp(1));
+            let object =
+                StoredObject { size: 1 << 20, kind, last_used, protected_position: None, group, is_unread: false };
+            let indexed = Indexed { kind, descriptors: 0, other_group: None };
+            put(Table::Indexed, table::indexed_key(epoch, last_used, &self.entry(entry)), indexed.encode())?;
+            put(Table::References, table::reference_key(&digest, id, &self.repository_of(entry)), Vec::new())?;
+            put(Table::Objects, table::location_key(&digest, &self.region), object.encode())?;
+            put(Table::EvictionOrder, table::eviction_key(&queue, object.position(), kind, &digest), Vec::new())?;
+        }
+        let (entries, bytes) = (self.entries(), self.entries() << 20);
+        let counted = EntryCount { epoch, entries, descriptors: 0, other_groups: BTreeMap::new() };
+        put(Table::EntryCounts, table::id_key(id.0).into(), counted.encode())?;
+        let usage = StoreUsage { live_objects: entries, live_bytes: bytes, ..StoreUsage::default() };
+        put(Table::StoreUsage, table::region_key(&self.region), usage.encode())?;
+        put(
+            Table::GroupUsage,
+            table::group_usage_key(&self.region, group),
+            GroupUsage { bytes, unread_bytes: 0 }.encode(),
+        )?;
         Ok(count)
     }
 }

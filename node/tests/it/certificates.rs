@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::rpc::{Identity, IdentityPem, ProcessRole};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 
 pub(crate) struct Authority {
     certificate: String,

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use roadstead_node::testing::cluster::{Cluster, TEST_TIMEOUT};
 use roadstead_node::{Compaction, Role};
+use roadstead_proto::cache::lease::{GatewayId, SESSION_TTL};
 use roadstead_proto::clock::{ManualClock, SystemClock};
-use roadstead_proto::domain::fleet::{Registration, Report};
-use roadstead_proto::domain::lease::{GatewayId, SESSION_TTL};
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::meta::{Leases, MetaError, MetaStore};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::fleet::{Registration, Report};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
+use roadstead_proto::time::Timestamp;
 use tempfile::TempDir;
 
 use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
@@ -53,7 +53,7 @@ async fn a_follower_names_the_leader() {
     let expected = MetaError::NotLeader { leader: Some(format!("member-{leader}:1")) };
     assert_eq!(put_token(&follower, "x").await, Err(expected.clone()));
     assert_eq!(follower.configuration(Consistency::Linearizable).await, Err(expected.clone()));
-    assert_eq!(follower.close_session(roadstead_proto::domain::lease::SessionId(1)).await, Err(expected));
+    assert_eq!(follower.close_session(roadstead_proto::cache::lease::SessionId(1)).await, Err(expected));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use roadstead_node::{Compaction, LocalMeta};
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::domain::query::Consistency;
+use roadstead_proto::metadata::query::Consistency;
 use tokio::task::JoinSet;
 
 use crate::world::{World, names, put_token, put_tokens, tokens};

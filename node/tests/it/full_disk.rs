@@ -6,11 +6,11 @@ use std::sync::Arc;
 use roadstead_node::testing::cluster::{Cluster, TEST_TIMEOUT};
 use roadstead_node::testing::full_disk::FullDisk;
 use roadstead_node::{Components, Config, Node, Role, StartError};
-use roadstead_proto::domain::fleet::{Registration, Report};
-use roadstead_proto::domain::lease::GatewayId;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::meta::{Leases, MetaError};
+use roadstead_proto::cache::lease::GatewayId;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::fleet::{Registration, Report};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{Leases, MetaError};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 

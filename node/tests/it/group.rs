@@ -6,10 +6,10 @@ use std::time::Duration;
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
 use roadstead_node::{Role, Timing};
 use roadstead_proto::clock::ManualClock;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::meta::{MetaError, MetaStore as _};
-use roadstead_proto::wire::pb::admin::v1 as pb;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::time::Timestamp;
+use roadstead_rpc::pb::admin::v1 as pb;
 
 use crate::net::{Net, others};
 use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
@@ -42,21 +42,26 @@ async fn a_write_reaches_every_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_clock_jumps_uses_the_time_of_the_others() {
+async fn the_leader_reports_a_member_whose_clock_differs() {
     const NOW: Timestamp = Timestamp(1_000_000);
     let mut net = Net::new();
     let clocks = [1, 2, 3].map(|id| (id, Arc::new(ManualClock::at(NOW))));
     net.clocks = clocks.iter().map(|(id, clock)| (*id, Arc::clone(clock) as _)).collect();
     net.form(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
-    let (_, wrong) = clocks.iter().find(|(id, _)| *id == leader).expect("each member has a clock");
+    let (member, wrong) = clocks.iter().find(|(id, _)| *id != leader).expect("each member has a clock");
     wrong.set(NOW.after(Duration::from_secs(300 * 24 * 3600)));
-    bootstrap(&net.meta(leader)).await;
-    let configuration = net.meta(leader).configuration(Consistency::Local).await.expect("the configuration");
-    assert_eq!(configuration.groups[0].created_at, NOW);
-    let status = net.admin(leader).status(pb::StatusRequest { local: false }).await.expect("a status").into_inner();
-    let reported: Vec<_> = status.fleet.expect("a leader").wrong_clocks.into_iter().map(|clock| clock.owner).collect();
-    assert_eq!(reported, [format!("node {leader}")]);
+    let reported = async {
+        loop {
+            let status =
+                net.admin(leader).status(pb::StatusRequest { local: false }).await.expect("a status").into_inner();
+            if let Some(clock) = status.fleet.and_then(|mut fleet| fleet.wrong_clocks.pop()) {
+                return (clock.owner, clock.compared_with);
+            }
+        }
+    };
+    let reported = tokio::time::timeout(TEST_TIMEOUT, reported).await.expect("the next heartbeat tells the time");
+    assert_eq!(reported, (format!("node {member}"), format!("node {leader}")));
 }
 
 #[tokio::test(flavor = "multi_thread")]

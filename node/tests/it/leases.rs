@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
+use roadstead_proto::cache::lease::{GatewayId, SESSION_TTL, SessionId};
 use roadstead_proto::clock::ManualClock;
-use roadstead_proto::domain::fleet::{Registration, Report};
-use roadstead_proto::domain::lease::{GatewayId, SESSION_TTL, SessionId};
-use roadstead_proto::domain::refusal::Refusal;
-use roadstead_proto::domain::registry::RegionId;
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::meta::{Leases, MetaError};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::fleet::{Registration, Report};
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{Leases, MetaError};
+use roadstead_proto::time::Timestamp;
 
 use crate::world::World;
 

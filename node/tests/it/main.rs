@@ -2,13 +2,12 @@
 
 mod certificates;
 mod cluster;
+mod conformance;
 mod crash;
 mod full_disk;
 mod group;
 mod leases;
-mod log_suite;
 mod membership;
-mod meta_suite;
 mod moves;
 mod net;
 mod restart;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
 use roadstead_node::{Compaction, Formation, Role};
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::wire::pb::admin::v1 as pb;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_rpc::pb::admin::v1 as pb;
 use tonic::Code;
 
 use crate::net::{Net, others};

@@ -1,8 +1,8 @@
 //! State that is kept across a graceful stop and a new start.
 
 use roadstead_node::Role;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
 
 use crate::world::{World, names, put_tokens, tokens};
 

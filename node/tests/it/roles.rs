@@ -1,14 +1,14 @@
 //! Which roles may make which calls, and which peers a member accepts.
 
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
-use roadstead_proto::rpc::{Dialer, ProcessRole};
-use roadstead_proto::wire::pb::admin::v1 as admin;
-use roadstead_proto::wire::pb::admin::v1::admin_client::AdminClient;
-use roadstead_proto::wire::pb::meta::v1 as meta;
-use roadstead_proto::wire::pb::meta::v1::leases_client::LeasesClient;
-use roadstead_proto::wire::pb::meta::v1::meta_client::MetaClient;
-use roadstead_proto::wire::pb::raft::v1 as pb;
-use roadstead_proto::wire::pb::raft::v1::raft_client::RaftClient;
+use roadstead_proto::pb::meta::v1 as meta;
+use roadstead_proto::pb::meta::v1::leases_client::LeasesClient;
+use roadstead_proto::pb::meta::v1::meta_client::MetaClient;
+use roadstead_rpc::pb::admin::v1 as admin;
+use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
+use roadstead_rpc::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
+use roadstead_rpc::{Dialer, ProcessRole};
 use tonic::Code;
 
 use crate::certificates::Authority;

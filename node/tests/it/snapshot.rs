@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
 use roadstead_node::{Compaction, Config, Status};
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::domain::query::Consistency;
+use roadstead_proto::metadata::query::Consistency;
 
 use crate::world::{World, names, put_tokens, tokens};
 

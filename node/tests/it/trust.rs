@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::stream;
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
-use roadstead_proto::rpc::{Connect, Connection, Dialer, Identity, ProcessRole, listen};
-use roadstead_proto::wire::pb::admin::v1::StatusRequest;
-use roadstead_proto::wire::pb::admin::v1::admin_client::AdminClient;
+use roadstead_rpc::pb::admin::v1::StatusRequest;
+use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
+use roadstead_rpc::{Connect, Connection, Dialer, Identity, ProcessRole, listen};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use roadstead_node::LocalMeta;
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::MetaError;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::query::Consistency;
 use tokio::sync::watch;
 
 use crate::net::{Net, others};
@@ -108,9 +108,9 @@ async fn concurrent_writes_share_fsyncs_on_every_member() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_server_ends_its_watches() {
-    use roadstead_proto::rpc::{Dialer, ProcessRole};
-    use roadstead_proto::wire::pb::meta::v1 as pb;
-    use roadstead_proto::wire::pb::meta::v1::meta_client::MetaClient;
+    use roadstead_proto::pb::meta::v1 as pb;
+    use roadstead_proto::pb::meta::v1::meta_client::MetaClient;
+    use roadstead_rpc::{Dialer, ProcessRole};
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
     let stopping = others(leader)[0];

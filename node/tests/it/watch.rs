@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use roadstead_node::testing::cluster::TEST_TIMEOUT;
-use roadstead_proto::domain::epoch::Revision;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::outcome::{Change, WatchEvent};
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::{MetaError, MetaStore, Watch};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::{Change, WatchEvent};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 
 use crate::net::{Net, others};
 use crate::world::{World, bootstrap, put_tokens, tokens};

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use roadstead_node::testing::power::Power;
 use roadstead_node::{Components, Config, LocalMeta, Node};
 use roadstead_proto::clock::{Clock, SystemClock};
-use roadstead_proto::domain::command::{Bootstrap, Command, PutToken};
-use roadstead_proto::domain::epoch::Revision;
-use roadstead_proto::domain::outcome::Outcome;
-use roadstead_proto::domain::principal::{Role, TokenHash};
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::GroupId;
-use roadstead_proto::meta::{MetaError, MetaStore};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::token::{Role, TokenHash};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::command::{Bootstrap, Command, PutToken};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
 use tempfile::TempDir;
 
 pub(crate) struct World {

@@ -1,10 +1,10 @@
-//! Generates `proto/src/wire/generated` from `proto/schema`. The code is checked in, so that a build needs no protobuf compiler.
+//! Generates `proto/generated` from `proto/schema`. The code is checked in, so that a build needs no protobuf compiler.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
 const SCHEMA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../schema");
-const GENERATED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/wire/generated");
+const GENERATED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../generated");
 
 fn main() -> Result<(), Box<dyn Error>> {
     generate(Path::new(GENERATED))
@@ -22,6 +22,8 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     // Bodies of peer streams stay in the buffer they arrived in.
     let mut config = prost_build::Config::new();
     config.bytes([".roadstead.peer.v1", ".roadstead.raft.v1.SnapshotPiece"]);
+    // prost does not derive `Eq` for a message with a list of messages.
+    config.message_attribute(".roadstead.meta.v1.StatisticsPage", "#[derive(Eq)]");
     tonic_prost_build::configure().out_dir(into).compile_fds_with_config(descriptors, config)?;
     Ok(())
 }

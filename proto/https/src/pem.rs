@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use pem::{EncodeConfig, LineEnding, Pem};
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::rpc::identity::first_expiry;
+use roadstead_proto::certificate_expiry::first_expiry;
+use roadstead_proto::time::Timestamp;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;

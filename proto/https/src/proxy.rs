@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use ipnet::IpNet;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
 use url::{Host, Url};
 
 /// The proxy settings of the environment.

@@ -13,9 +13,9 @@ use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_SERVER_AUTH
 use x509_cert::ext::pkix::{self, BasicConstraints, ExtendedKeyUsage};
 use x509_cert::{Certificate, Version};
 
-use crate::budget::{Budget, Budgeted};
 use crate::pem::Certificates;
 use crate::signatures::ALGORITHMS;
+use crate::verification_budget::{Budget, Budgeted};
 
 /// Most bytes of a chain times bytes of name constraints: webpki compares each name with each constraint.
 const NAME_COMPARISONS_MAX: usize = 8192 * 4096;

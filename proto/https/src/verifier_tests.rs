@@ -1,4 +1,4 @@
-//! The rules that need host names other than `localhost`, or forged certificates. `.ci/tolerance` has the others.
+//! The rules that need host names other than `localhost`, or forged certificates. `cargo xtask certificates` has the others.
 
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -1,17 +1,17 @@
-//! Cleanup policies and their runs: domain ↔ protobuf.
+//! Cleanups and their previews: domain ↔ protobuf.
 
 use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
-use super::fields::{digest, required};
-use super::pb::meta::v1 as pb;
-use crate::domain::cleanup::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
-use crate::domain::command::{EndCleanup, UpdateCleanupPolicy};
-use crate::domain::epoch::FencingToken;
-use crate::domain::outcome::CleanupProgress;
-use crate::domain::registry::{GroupId, UpstreamId};
-use crate::domain::row::{Children, Cleanup, LastNeeded};
-use crate::domain::time::Timestamp;
+use super::fields::{digest, millis, region, required};
+use crate::cache::cleanup_preview::PreviewQuery;
+use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
+use crate::configuration::registry::{GroupId, UpstreamId};
+use crate::epoch::FencingToken;
+use crate::metadata::command::UpdateCleanupPolicy;
+use crate::metadata::row::{Children, Cleanup, EntryUse};
+use crate::pb::meta::v1 as pb;
+use crate::time::Timestamp;
 
 fn keep(days: u32, message: &'static str) -> Result<KeepDays, DecodeError> {
     KeepDays::new(days.into()).map_err(|_| DecodeError::field(message, "keep_days"))
@@ -46,57 +46,6 @@ impl Record for CleanupSettings {
     }
 }
 
-impl Record for CleanupRun {
-    type Message = pb::CleanupRun;
-
-    fn to_message(&self) -> pb::CleanupRun {
-        pb::CleanupRun {
-            at: self.at.0,
-            deleted_entries: self.deleted_entries,
-            deleted_bytes: self.deleted_bytes,
-            failure: self.failure.clone(),
-        }
-    }
-
-    fn from_message(m: pb::CleanupRun) -> Result<Self, DecodeError> {
-        Ok(Self {
-            at: Timestamp(m.at),
-            deleted_entries: m.deleted_entries,
-            deleted_bytes: m.deleted_bytes,
-            failure: m.failure,
-        })
-    }
-}
-
-impl Record for CleanupPolicy {
-    type Message = pb::CleanupPolicy;
-
-    fn to_message(&self) -> pb::CleanupPolicy {
-        pb::CleanupPolicy {
-            group: self.group.0,
-            settings: Some(self.settings.to_message()),
-            next_run_at: self.next_run_at.map(|at| at.0),
-            running_since: self.running_since.map(|at| at.0),
-            last_run: self.last_run.as_ref().map(Record::to_message),
-            created_at: self.created_at.0,
-            updated_at: self.updated_at.0,
-        }
-    }
-
-    fn from_message(m: pb::CleanupPolicy) -> Result<Self, DecodeError> {
-        let settings = required(m.settings, "CleanupPolicy", "settings")?;
-        Ok(Self {
-            group: GroupId(m.group),
-            settings: CleanupSettings::from_message(settings)?,
-            next_run_at: m.next_run_at.map(Timestamp),
-            running_since: m.running_since.map(Timestamp),
-            last_run: m.last_run.map(CleanupRun::from_message).transpose()?,
-            created_at: Timestamp(m.created_at),
-            updated_at: Timestamp(m.updated_at),
-        })
-    }
-}
-
 impl Record for UpdateCleanupPolicy {
     type Message = pb::UpdateCleanupPolicy;
 
@@ -120,30 +69,6 @@ impl Record for UpdateCleanupPolicy {
             cadence: m.cadence_days.map(|days| cadence(days, NAME)).transpose()?,
             notify_on_success: m.notify_on_success,
             notify_on_failure: m.notify_on_failure,
-        })
-    }
-}
-
-impl Record for EndCleanup {
-    type Message = pb::EndCleanup;
-
-    fn to_message(&self) -> pb::EndCleanup {
-        pb::EndCleanup {
-            group: self.group.0,
-            deleted_entries: self.deleted_entries,
-            deleted_bytes: self.deleted_bytes,
-            failure: self.failure.clone(),
-            run: self.run.0,
-        }
-    }
-
-    fn from_message(m: pb::EndCleanup) -> Result<Self, DecodeError> {
-        Ok(Self {
-            group: GroupId(m.group),
-            run: FencingToken(m.run),
-            deleted_entries: m.deleted_entries,
-            deleted_bytes: m.deleted_bytes,
-            failure: m.failure,
         })
     }
 }
@@ -176,28 +101,6 @@ impl Record for Cleanup {
     }
 }
 
-impl Record for CleanupProgress {
-    type Message = pb::CleanupProgress;
-
-    fn to_message(&self) -> pb::CleanupProgress {
-        pb::CleanupProgress {
-            run: self.run.0,
-            deleted_entries: self.deleted_entries,
-            deleted_bytes: self.deleted_bytes,
-            complete: self.is_complete,
-        }
-    }
-
-    fn from_message(m: pb::CleanupProgress) -> Result<Self, DecodeError> {
-        Ok(Self {
-            run: FencingToken(m.run),
-            deleted_entries: m.deleted_entries,
-            deleted_bytes: m.deleted_bytes,
-            is_complete: m.complete,
-        })
-    }
-}
-
 impl Record for Children {
     type Message = pb::Children;
 
@@ -210,14 +113,31 @@ impl Record for Children {
     }
 }
 
-impl Record for LastNeeded {
-    type Message = pb::Need;
+impl Record for EntryUse {
+    type Message = pb::EntryUse;
 
-    fn to_message(&self) -> pb::Need {
-        pb::Need { at: self.at.0, groups: self.groups.iter().map(|group| group.0).collect() }
+    fn to_message(&self) -> pb::EntryUse {
+        pb::EntryUse { at: self.at.0, groups: self.groups.iter().map(|group| group.0).collect() }
     }
 
-    fn from_message(m: pb::Need) -> Result<Self, DecodeError> {
+    fn from_message(m: pb::EntryUse) -> Result<Self, DecodeError> {
         Ok(Self { at: Timestamp(m.at), groups: m.groups.into_iter().map(GroupId).collect() })
+    }
+}
+
+impl Record for PreviewQuery {
+    type Message = pb::PreviewQuery;
+
+    fn to_message(&self) -> pb::PreviewQuery {
+        let region = self.region.as_str().to_owned();
+        let cleanup = pb::CleanupPreview { group: self.group.0, keep_ms: millis(self.keep), region };
+        pb::PreviewQuery { at: self.at.0, cleanup: Some(cleanup) }
+    }
+
+    fn from_message(m: pb::PreviewQuery) -> Result<Self, DecodeError> {
+        let cleanup = required(m.cleanup, "PreviewQuery", "cleanup")?;
+        let region = region(&cleanup.region, "CleanupPreview")?;
+        let keep = Duration::from_millis(cleanup.keep_ms);
+        Ok(Self { group: GroupId(cleanup.group), keep, region, at: Timestamp(m.at) })
     }
 }

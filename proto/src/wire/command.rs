@@ -1,24 +1,23 @@
 //! Commands: domain ↔ protobuf, as one table for both directions.
 
 use super::codec::{DecodeError, Record};
-use super::command_field::CommandField;
-use super::fields::{count, required};
+use super::field_types::WireField;
+use super::fields::required;
 use super::lease::{access_by_head_from, access_by_head_to, completion_from, completion_to};
-use super::pb::meta::v1 as pb;
-use super::pb::meta::v1::proposal::Command as Pb;
 use super::{configure, identity};
-use crate::domain::command::{Bootstrap, Command, Proposal, PutToken};
-use crate::domain::configuration::ConfigurationQuota;
-use crate::domain::entry::{Route, TagKey};
-use crate::domain::fleet::Registration;
-use crate::domain::lease::AcquireRequest;
-use crate::domain::registry::{RegistryId, UpstreamId};
-use crate::domain::time::Timestamp;
+use crate::cache::entry::{Route, TagKey};
+use crate::cache::lease::AcquireRequest;
+use crate::configuration::ConfigurationQuota;
+use crate::metadata::command::{Bootstrap, Command, Proposal, PutToken};
+use crate::metadata::fleet::Registration;
+use crate::pb::meta::v1 as pb;
+use crate::pb::meta::v1::proposal::Command as Pb;
+use crate::time::Timestamp;
 
 /// Defines `command_to` and `command_from`, each as one exhaustive `match`.
 ///
 /// A row of `both` is `[command] = Message { fields }`. The command is a pattern when encoding and an expression when
-/// decoding. It names its values as the message names its fields, and [`CommandField`] converts each of them. `to` and
+/// decoding. It names its values as the message names its fields, and [`WireField`] converts each of them. `to` and
 /// `from` are ordinary match arms for the other commands.
 macro_rules! conversions {
     (
@@ -28,7 +27,7 @@ macro_rules! conversions {
     ) => {
         fn command_to(command: &Command) -> Pb {
             match command {
-                $($($command)* => Pb::$message(pb::$message { $($field: CommandField::to_wire($field)),* }),)*
+                $($($command)* => Pb::$message(pb::$message { $($field: WireField::to_wire($field)),* }),)*
                 $($to)*
             }
         }
@@ -36,7 +35,7 @@ macro_rules! conversions {
         fn command_from(command: Pb) -> Result<Command, DecodeError> {
             Ok(match command {
                 $(Pb::$message(pb::$message { $($field),* }) => {
-                    $(let $field = CommandField::from_wire($field, stringify!($message))?;)*
+                    $(let $field = WireField::from_wire($field, stringify!($message), stringify!($field))?;)*
                     $($command)*
                 })*
                 $($from)*
@@ -60,6 +59,8 @@ conversions! {
         [Command::DeleteUpstream(id)] = DeleteUpstream { id },
         [Command::PurgeUpstream(id)] = PurgeUpstream { id },
         [Command::PurgeEntry(entry)] = PurgeEntry { entry },
+        [Command::Link { registry, upstream, at_most, across_groups }] =
+            CreateLink { registry, upstream, at_most, across_groups },
         [Command::ReplaceLinks { registry, upstreams, at_most, across_groups }] =
             ReplaceLinks { registry, upstreams, at_most, across_groups },
         [Command::MoveLink { id, position }] = MoveLink { id, position },
@@ -95,14 +96,10 @@ conversions! {
 
         [Command::RecordUsage { region, touches }] = RecordUsage { region, touches },
         [Command::RecordStories(stories)] = RecordStories { stories },
-        [Command::RecordDailyUsage(uses)] = RecordDailyUsage { uses },
-        [Command::RecordTraffic(reports)] = RecordTraffic { reports },
-        [Command::IndexEntries] = IndexEntries {},
-        [Command::IndexObjects] = IndexObjects {},
-        [Command::RetireObjects { region, objects, damaged }] = RetireObjects { region, objects, damaged },
+        [Command::RecordStatistics(rows)] = RecordStatistics { rows },
+        [Command::RetireObjects { region, objects }] = RetireObjects { region, objects },
         [Command::ForgetRetired { region, objects }] = ForgetRetired { region, objects },
-        [Command::RepairTimes(confirmed)] = RepairTimes { confirmed },
-        [Command::DropVoid] = DropVoid {},
+        [Command::DropInvalidated] = DropInvalidated {},
         [Command::Sweep(confirmed)] = Sweep { confirmed },
     }
     to {
@@ -110,10 +107,6 @@ conversions! {
         Command::Within { command, .. } => command_to(command),
         Command::CreateRegistry(create) => Pb::CreateRegistry(configure::create_registry_to(create)),
         Command::UpdateRegistry(update) => Pb::UpdateRegistry(configure::update_registry_to(update)),
-        Command::Link { registry, upstream, at_most, across_groups } => {
-            let link = pb::CreateLink { registry: registry.0, upstream: upstream.0, at_most: *at_most as u64 };
-            if *across_groups { Pb::CreateSharedLink(link) } else { Pb::CreateLink(link) }
-        }
         Command::CreateToken(create) => Pb::CreateToken(create.to_message()),
         Command::PutGitLab { url, rules } => {
             Pb::PutGitlab(pb::PutGitLab { url: url.as_str().to_owned(), rules: identity::project_rules_to(rules) })
@@ -132,8 +125,6 @@ conversions! {
     from {
         Pb::CreateRegistry(m) => Command::CreateRegistry(configure::create_registry_from(m)?),
         Pb::UpdateRegistry(m) => Command::UpdateRegistry(configure::update_registry_from(m)?),
-        Pb::CreateLink(m) => link_from(m, false),
-        Pb::CreateSharedLink(m) => link_from(m, true),
         Pb::CreateToken(m) => Command::CreateToken(Record::from_message(m)?),
         Pb::PutGitlab(m) => Command::PutGitLab {
             url: identity::url(&m.url, "PutGitLab")?,
@@ -152,11 +143,6 @@ conversions! {
     }
 }
 
-fn link_from(m: pb::CreateLink, across_groups: bool) -> Command {
-    let registry = RegistryId(m.registry);
-    Command::Link { registry, upstream: UpstreamId(m.upstream), at_most: count(m.at_most), across_groups }
-}
-
 impl Record for Proposal {
     type Message = pb::Proposal;
 
@@ -166,7 +152,7 @@ impl Record for Proposal {
                 let quota = pb::ConfigurationQuota { per_group: quota.per_group, total: quota.total };
                 (Some(quota), open_shared_upstreams)
             }
-            _ => (None, None),
+            _ => (None, false),
         };
         pb::Proposal { at: self.at.0, command: Some(command_to(&self.command)), quota, open_shared_upstreams }
     }

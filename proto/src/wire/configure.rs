@@ -2,10 +2,10 @@
 
 use super::codec::{DecodeError, Record};
 use super::fields::{count, optional, required};
-use super::pb::meta::v1 as pb;
-use crate::domain::command::{CreateRegistry, UpdateRegistry};
-use crate::domain::registry::{GroupId, GroupRef, RegistryId};
-use crate::domain::text::{Description, DisplayName};
+use crate::configuration::registry::{GroupId, GroupRef, RegistryId};
+use crate::metadata::command::{CreateRegistry, UpdateRegistry};
+use crate::pb::meta::v1 as pb;
+use crate::text::{Description, DisplayName};
 
 fn name(text: &str, message: &'static str) -> Result<DisplayName, DecodeError> {
     text.parse().map_err(|_| DecodeError::field(message, "name"))

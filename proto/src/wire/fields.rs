@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
-use super::pb::meta::v1 as pb;
-use crate::domain::digest::{Algorithm, Digest};
-use crate::domain::entry::{ContentKind, EntryRef};
-use crate::domain::image::{Reference, RepositoryName, Tag};
-use crate::domain::lease::LeaseKey;
-use crate::domain::principal::{Role, TokenHash};
-use crate::domain::registry::{RegionId, UpstreamId};
-use crate::domain::upstream::{Base, CredentialId, SourceId};
+use crate::cache::entry::{ContentKind, EntryRef};
+use crate::cache::lease::LeaseKey;
+use crate::configuration::registry::{RegionId, UpstreamId};
+use crate::configuration::token::Role;
+use crate::configuration::upstream::{Base, CredentialId, SourceId};
+use crate::image::digest::{Algorithm, Digest};
+use crate::image::name::{Reference, RepositoryName, Tag};
+use crate::pb::meta::v1 as pb;
 
 pub(super) fn required<T>(value: Option<T>, message: &'static str, field: &'static str) -> Result<T, DecodeError> {
     value.ok_or(DecodeError::field(message, field))
@@ -45,7 +45,7 @@ pub(super) fn entry_from(entry: Option<pb::EntryRef>) -> Result<EntryRef, Decode
 
 pub(super) fn key_to(key: &LeaseKey) -> pb::LeaseKey {
     let kind = match key {
-        LeaseKey::Fill { region, source, digest } => pb::lease_key::Kind::Fill(pb::FillKey {
+        LeaseKey::Blob { region, source, digest } => pb::lease_key::Kind::Blob(pb::BlobKey {
             region: region.as_str().to_owned(),
             base: source.base.as_str().to_owned(),
             credential: source.credential.0.to_vec(),
@@ -59,13 +59,13 @@ pub(super) fn key_to(key: &LeaseKey) -> pb::LeaseKey {
 pub(super) fn key_from(key: Option<pb::LeaseKey>) -> Result<LeaseKey, DecodeError> {
     const NAME: &str = "LeaseKey";
     Ok(match required(key.and_then(|key| key.kind), NAME, "kind")? {
-        pb::lease_key::Kind::Fill(fill) => LeaseKey::Fill {
-            region: region(&fill.region, NAME)?,
+        pb::lease_key::Kind::Blob(blob) => LeaseKey::Blob {
+            region: region(&blob.region, NAME)?,
             source: SourceId {
-                base: Base::from_stored(fill.base),
-                credential: credential_from(&fill.credential, NAME)?,
+                base: Base::from_stored(blob.base),
+                credential: credential_from(&blob.credential, NAME)?,
             },
-            digest: digest(&fill.digest, NAME)?,
+            digest: digest(&blob.digest, NAME)?,
         },
         pb::lease_key::Kind::Manifest(entry) => LeaseKey::Manifest(entry_from(Some(entry))?),
     })
@@ -123,17 +123,9 @@ pub(super) fn credential_from(bytes: &[u8], message: &'static str) -> Result<Cre
     bytes.try_into().map(CredentialId).map_err(|_| DecodeError::field(message, "credential"))
 }
 
-pub(super) fn hash_from(bytes: &[u8], message: &'static str) -> Result<TokenHash, DecodeError> {
-    bytes.try_into().map(TokenHash).map_err(|_| DecodeError::field(message, "hash"))
-}
-
 /// Decodes a limit. A number that does not fit means no limit.
 pub(super) fn count(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
-}
-
-pub(super) fn public_from(bytes: &[u8], message: &'static str) -> Result<[u8; 32], DecodeError> {
-    bytes.try_into().map_err(|_| DecodeError::field(message, "public"))
 }
 
 pub(super) fn all<R: Record>(messages: Vec<R::Message>) -> Result<Vec<R>, DecodeError> {
@@ -150,12 +142,4 @@ pub(super) fn repository(text: &str, message: &'static str) -> Result<Repository
 
 pub(super) fn tag(text: &str, message: &'static str) -> Result<Tag, DecodeError> {
     text.parse().map_err(|_| DecodeError::field(message, "tag"))
-}
-
-pub(super) fn parsed<T: std::str::FromStr>(
-    text: Option<String>,
-    message: &'static str,
-    field: &'static str,
-) -> Result<Option<T>, DecodeError> {
-    text.map(|text| text.parse().map_err(|_| DecodeError::field(message, field))).transpose()
 }

@@ -5,15 +5,15 @@ use std::time::Duration;
 use super::codec::{DecodeError, Record};
 use super::fields::{credential_from, entry_from, entry_to, millis, required};
 use super::object;
-use super::pb::meta::v1 as pb;
-use crate::domain::epoch::Revision;
-use crate::domain::fleet::{
+use crate::cache::lease::{GatewayId, SessionId};
+use crate::configuration::registry::GroupId;
+use crate::configuration::upstream::{Base, SourceId};
+use crate::epoch::Revision;
+use crate::metadata::fleet::{
     Fleet, FleetMember, RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus,
 };
-use crate::domain::lease::{GatewayId, SessionId};
-use crate::domain::registry::GroupId;
-use crate::domain::time::{Timestamp, WrongClock};
-use crate::domain::upstream::{Base, SourceId};
+use crate::pb::meta::v1 as pb;
+use crate::time::{Timestamp, WrongClock};
 
 fn pause_to(pause: RetryAfter) -> pb::RetryAfter {
     pb::RetryAfter { left_ms: millis(pause.left), status: pause.status.into() }
@@ -84,14 +84,14 @@ impl Record for Report {
     fn to_message(&self) -> pb::Report {
         pb::Report {
             draining: self.draining,
-            fills: self.fills,
+            downloads: self.downloads,
             requests: self.requests,
             circuits: self.circuits.iter().map(Record::to_message).collect(),
             released: self.released.0,
             read_objects: self.read_objects.iter().map(|object| object::object_to(object, 0)).collect(),
             certificate_expires_at: self.certificate_expires_at.map(|at| at.0),
             deleted_content: self.deleted_content.iter().map(entry_to).collect(),
-            time: self.time.map(|at| at.0),
+            time: self.time.0,
         }
     }
 
@@ -99,14 +99,14 @@ impl Record for Report {
         let circuits = m.circuits.into_iter().map(SourceStatus::from_message).collect::<Result<_, _>>()?;
         Ok(Self {
             draining: m.draining,
-            fills: m.fills,
+            downloads: m.downloads,
             requests: m.requests,
             circuits,
             released: Revision(m.released),
             read_objects: m.read_objects.iter().map(object::object_from).collect::<Result<_, _>>()?,
             certificate_expires_at: m.certificate_expires_at.map(Timestamp),
             deleted_content: m.deleted_content.into_iter().map(Some).map(entry_from).collect::<Result<_, _>>()?,
-            time: m.time.map(Timestamp),
+            time: Timestamp(m.time),
         })
     }
 }
@@ -148,24 +148,28 @@ impl Record for Fleet {
     type Message = pb::Fleet;
 
     fn to_message(&self) -> pb::Fleet {
-        let clock = |clock: &WrongClock| pb::WrongClock { owner: clock.owner.clone(), ahead_ms: clock.ahead_ms };
+        let clock = |clock: &WrongClock| pb::WrongClock {
+            owner: clock.owner.clone(),
+            compared_with: clock.compared_with.clone(),
+            ahead_ms: clock.ahead_ms,
+        };
         pb::Fleet {
             gateways: self.gateways.iter().map(Record::to_message).collect(),
             circuits: self.circuits.iter().map(Record::to_message).collect(),
-            time: self.time.map(|at| at.0),
             wrong_clocks: self.wrong_clocks.iter().map(clock).collect(),
-            has_future_times: self.has_future_times,
         }
     }
 
     fn from_message(m: pb::Fleet) -> Result<Self, DecodeError> {
-        let clock = |clock: pb::WrongClock| WrongClock { owner: clock.owner, ahead_ms: clock.ahead_ms };
+        let clock = |clock: pb::WrongClock| WrongClock {
+            owner: clock.owner,
+            compared_with: clock.compared_with,
+            ahead_ms: clock.ahead_ms,
+        };
         Ok(Self {
             gateways: m.gateways.into_iter().map(FleetMember::from_message).collect::<Result<_, _>>()?,
             circuits: m.circuits.into_iter().map(SourceStatus::from_message).collect::<Result<_, _>>()?,
-            time: m.time.map(Timestamp),
             wrong_clocks: m.wrong_clocks.into_iter().map(clock).collect(),
-            has_future_times: m.has_future_times,
         })
     }
 }

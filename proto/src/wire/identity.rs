@@ -1,15 +1,15 @@
 //! Identity providers, claim rules and the GitLab instance: domain ↔ protobuf.
 
 use super::codec::{DecodeError, Record};
-use super::fields::{required, role_from, role_to};
-use super::pb::meta::v1 as pb;
-use crate::domain::epoch::Revision;
-use crate::domain::identity::{
-    Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProjectRule, ProjectRules,
-    ProviderKind, ProviderSettings, WebUrl,
+use super::fields::{role_from, role_to};
+use crate::configuration::identity_provider::{
+    Claim, ClaimRuleSettings, Claims, GitLabInstance, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings,
+    WebUrl,
 };
-use crate::domain::registry::{ClaimRuleId, GroupId, IdentityProviderId};
-use crate::domain::time::Timestamp;
+use crate::configuration::registry::{GroupId, IdentityProviderId};
+use crate::epoch::Revision;
+use crate::pb::meta::v1 as pb;
+use crate::time::Timestamp;
 
 impl Record for ProviderSettings {
     type Message = pb::ProviderSettings;
@@ -54,28 +54,6 @@ impl Record for ProviderSettings {
     }
 }
 
-impl Record for IdentityProvider {
-    type Message = pb::IdentityProvider;
-
-    fn to_message(&self) -> pb::IdentityProvider {
-        pb::IdentityProvider {
-            id: self.id.0,
-            settings: Some(self.settings.to_message()),
-            created_at: self.created_at.0,
-            updated_at: self.updated_at.0,
-        }
-    }
-
-    fn from_message(m: pb::IdentityProvider) -> Result<Self, DecodeError> {
-        Ok(Self {
-            id: IdentityProviderId(m.id),
-            settings: ProviderSettings::from_message(required(m.settings, "IdentityProvider", "settings")?)?,
-            created_at: Timestamp(m.created_at),
-            updated_at: Timestamp(m.updated_at),
-        })
-    }
-}
-
 impl Record for ClaimRuleSettings {
     type Message = pb::ClaimRuleSettings;
 
@@ -104,30 +82,6 @@ impl Record for ClaimRuleSettings {
             claims: Claims::new(claims).map_err(|_| DecodeError::field(NAME, "claims"))?,
             group: GroupId(m.group),
             role: role_from(m.role, NAME)?,
-        })
-    }
-}
-
-impl Record for ClaimRule {
-    type Message = pb::ClaimRule;
-
-    fn to_message(&self) -> pb::ClaimRule {
-        pb::ClaimRule {
-            id: self.id.0,
-            admission: self.admission.0,
-            settings: Some(self.settings.to_message()),
-            created_at: self.created_at.0,
-            updated_at: self.updated_at.0,
-        }
-    }
-
-    fn from_message(m: pb::ClaimRule) -> Result<Self, DecodeError> {
-        Ok(Self {
-            id: ClaimRuleId(m.id),
-            admission: Revision(m.admission),
-            settings: ClaimRuleSettings::from_message(required(m.settings, "ClaimRule", "settings")?)?,
-            created_at: Timestamp(m.created_at),
-            updated_at: Timestamp(m.updated_at),
         })
     }
 }

@@ -4,35 +4,32 @@ use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
 use super::fields::{digest, entry_from, entry_to, key_from, key_to, kind_from, kind_to, millis, region, sha1_from};
-use super::pb::meta::v1 as pb;
-use crate::domain::entry::{Descriptor, ObjectKey};
-use crate::domain::epoch::{Epoch, FencingToken, Revision};
-use crate::domain::lease::{AccessByHead, Completion, Delivered, LeaseKey, TagVerdict};
-use crate::domain::registry::{GroupId, RegistryId, UpstreamId};
+use crate::cache::entry::{Descriptor, ObjectKey};
+use crate::cache::lease::{AccessByHead, Completion, FetchedContent, LeaseKey, TagVerdict};
+use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use crate::epoch::{Epoch, FencingToken, Revision};
+use crate::pb::meta::v1 as pb;
 
-fn delivered_to(delivered: &Delivered) -> pb::Delivered {
-    pb::Delivered {
-        digest: delivered.object.digest.hash().to_vec(),
-        object_token: delivered.object.token.0,
-        region: delivered.region.as_str().to_owned(),
-        size: delivered.size,
-        media_type: delivered.media_type.as_str().to_owned(),
-        kind: kind_to(delivered.kind),
-        sha1: delivered.sha1.map(|hash| hash.to_vec()).unwrap_or_default(),
-        children: delivered.children.iter().map(Record::to_message).collect(),
-        unreadable: delivered.unreadable.map(|token| token.0),
-        copied: delivered.copied,
-        lists_children: delivered.lists_children,
-        group: delivered.group.map(|group| group.0),
-        prefetched: delivered.is_prefetched,
-        counts_children: delivered.counts_children,
-        counts_entry: delivered.counts_entry,
+fn fetched_to(fetched: &FetchedContent) -> pb::FetchedContent {
+    pb::FetchedContent {
+        digest: fetched.object.digest.hash().to_vec(),
+        object_token: fetched.object.token.0,
+        region: fetched.region.as_str().to_owned(),
+        size: fetched.size,
+        media_type: fetched.media_type.as_str().to_owned(),
+        kind: kind_to(fetched.kind),
+        sha1: fetched.sha1.map(|hash| hash.to_vec()).unwrap_or_default(),
+        children: fetched.children.iter().map(Record::to_message).collect(),
+        unreadable: fetched.unreadable.map(|token| token.0),
+        copied: fetched.copied,
+        group: fetched.group.0,
+        prefetched: fetched.is_prefetched,
     }
 }
 
-fn delivered_from(m: pb::Delivered) -> Result<Delivered, DecodeError> {
-    const NAME: &str = "Delivered";
-    Ok(Delivered {
+fn fetched_from(m: pb::FetchedContent) -> Result<FetchedContent, DecodeError> {
+    const NAME: &str = "FetchedContent";
+    Ok(FetchedContent {
         object: ObjectKey { digest: digest(&m.digest, NAME)?, token: FencingToken(m.object_token) },
         region: region(&m.region, NAME)?,
         size: m.size,
@@ -42,11 +39,8 @@ fn delivered_from(m: pb::Delivered) -> Result<Delivered, DecodeError> {
         children: m.children.into_iter().map(Descriptor::from_message).collect::<Result<_, _>>()?,
         unreadable: m.unreadable.map(FencingToken),
         copied: m.copied,
-        lists_children: m.lists_children,
-        group: m.group.map(GroupId),
+        group: GroupId(m.group),
         is_prefetched: m.prefetched,
-        counts_children: m.counts_children,
-        counts_entry: m.counts_entry,
     })
 }
 
@@ -60,7 +54,7 @@ fn verdict_to(verdict: &TagVerdict) -> pb::complete::Tag {
                 not_here: not_here.iter().map(|id| id.0).collect(),
                 routing: routing.0,
                 age_ms: millis(*age),
-                group: group.map(|group| group.0),
+                group: group.0,
             })
         }
         TagVerdict::NotHere { forbidden, registry } => {
@@ -79,7 +73,7 @@ fn verdict_from(verdict: pb::complete::Tag) -> Result<TagVerdict, DecodeError> {
             not_here: names.not_here.into_iter().map(UpstreamId).collect(),
             routing: Revision(names.routing),
             age: Duration::from_millis(names.age_ms),
-            group: names.group.map(GroupId),
+            group: GroupId(names.group),
         },
         pb::complete::Tag::NotHere(pb::NotHere { forbidden, registry }) => {
             TagVerdict::NotHere { forbidden, registry: (registry != 0).then_some(RegistryId(registry)) }
@@ -93,7 +87,7 @@ pub(super) fn completion_to(completion: &Completion) -> pb::Complete {
         token: completion.token.0,
         began: completion.began.0,
         entry: Some(entry_to(&completion.entry)),
-        delivered: completion.delivered.as_ref().map(delivered_to),
+        fetched: completion.fetched.as_ref().map(fetched_to),
         tag: completion.tag.as_ref().map(verdict_to),
     }
 }
@@ -104,7 +98,7 @@ pub(super) fn completion_from(m: pb::Complete) -> Result<Completion, DecodeError
         token: FencingToken(m.token),
         began: Revision(m.began),
         entry: entry_from(m.entry)?,
-        delivered: m.delivered.map(delivered_from).transpose()?,
+        fetched: m.fetched.map(fetched_from).transpose()?,
         tag: m.tag.map(verdict_from).transpose()?,
     })
 }
@@ -117,7 +111,7 @@ pub(super) fn access_by_head_to(confirmed: &AccessByHead) -> pb::RecordAccess {
         region: confirmed.region.as_str().to_owned(),
         media_type: confirmed.media_type.as_str().to_owned(),
         kind: kind_to(confirmed.kind),
-        group: confirmed.group.map(|group| group.0),
+        group: confirmed.group.0,
     }
 }
 
@@ -130,7 +124,7 @@ pub(super) fn access_by_head_from(m: pb::RecordAccess) -> Result<AccessByHead, D
         region: region(&m.region, NAME)?,
         media_type: m.media_type.parse().map_err(|_| DecodeError::field(NAME, "media_type"))?,
         kind: kind_from(m.kind, NAME)?,
-        group: m.group.map(GroupId),
+        group: GroupId(m.group),
     })
 }
 

@@ -2,16 +2,15 @@
 
 use super::codec::{DecodeError, Record};
 use super::fields::{count, entry_from, entry_to, required};
-use super::pb::meta::v1 as pb;
-use crate::domain::entry::{BlobLocation, ContentAccess, TagEntry};
-use crate::domain::epoch::{FencingToken, Revision};
-use crate::domain::lease::{Acquired, Holder, SessionId};
-use crate::domain::object::Evicted;
-use crate::domain::outcome::{Change, Changed, CleanupProgress, CompletionResult, Outcome, WatchEvent};
-use crate::domain::refusal::Refusal;
-use crate::domain::registry::{
+use crate::cache::entry::{BlobLocation, ContentAccess, TagEntry};
+use crate::cache::lease::{Acquired, Holder, SessionId};
+use crate::configuration::registry::{
     ClaimRuleId, GroupId, IdentityProviderId, LinkId, RegistryId, SigningKeyId, TokenId, UpstreamId,
 };
+use crate::epoch::{FencingToken, Revision};
+use crate::metadata::outcome::{Change, Changed, CleanupProgress, CompletionResult, Outcome, WatchEvent};
+use crate::metadata::refusal::Refusal;
+use crate::pb::meta::v1 as pb;
 
 fn refusal_to(refusal: Refusal) -> pb::Refusal {
     use pb::refusal::Kind;
@@ -21,7 +20,7 @@ fn refusal_to(refusal: Refusal) -> pb::Refusal {
         Refusal::NoSession => (Kind::NoSession, 0),
         Refusal::LeaseLost => (Kind::LeaseLost, 0),
         Refusal::EpochChanged => (Kind::EpochChanged, 0),
-        Refusal::NotDelivered => (Kind::NotDelivered, 0),
+        Refusal::NotFetched => (Kind::NotFetched, 0),
         Refusal::TooManyUpstreams(limit) => (Kind::TooManyUpstreams, limit as u64),
         Refusal::NoGroupPath => (Kind::NoGroupPath, 0),
         Refusal::NoRegistry(id) => (Kind::NoRegistry, id.0),
@@ -65,7 +64,7 @@ fn refusal_from(m: pb::Refusal) -> Result<Refusal, DecodeError> {
         Ok(Kind::NoSession) => Refusal::NoSession,
         Ok(Kind::LeaseLost) => Refusal::LeaseLost,
         Ok(Kind::EpochChanged) => Refusal::EpochChanged,
-        Ok(Kind::NotDelivered) => Refusal::NotDelivered,
+        Ok(Kind::NotFetched) => Refusal::NotFetched,
         Ok(Kind::TooManyUpstreams) => Refusal::TooManyUpstreams(count(m.subject)),
         Ok(Kind::NoGroupPath) => Refusal::NoGroupPath,
         Ok(Kind::NoRegistry) => Refusal::NoRegistry(RegistryId(m.subject)),
@@ -151,13 +150,11 @@ impl Record for Result<Outcome, Refusal> {
                 Pb::UpstreamCreated(pb::UpstreamCreated { upstream: upstream.0, link: link.0, position: *position })
             }
             Ok(Outcome::Linked { link, position }) => Pb::Linked(pb::Linked { link: link.0, position: *position }),
-            Ok(Outcome::Evicted(evicted)) => Pb::Evicted(evicted.to_message()),
-            Ok(Outcome::TimesRepaired { is_complete }) => Pb::TimesRepaired(*is_complete),
-            Ok(Outcome::VoidDropped { entries, is_complete }) => {
-                Pb::VoidDropped(pb::VoidDropped { entries: *entries, complete: *is_complete })
+            Ok(Outcome::Evicted(evicted)) => Pb::Evicted(*evicted),
+            Ok(Outcome::InvalidatedDropped { entries, is_complete }) => {
+                Pb::InvalidatedDropped(pb::InvalidatedDropped { entries: *entries, complete: *is_complete })
             }
             Ok(Outcome::Swept { rows, is_complete }) => Pb::Swept(pb::Swept { rows: *rows, complete: *is_complete }),
-            Ok(Outcome::EntriesIndexed { complete }) => Pb::EntriesIndexed(pb::EntriesIndexed { complete: *complete }),
             Ok(Outcome::TokenCreated(id)) => Pb::TokenCreated(id.0),
             Ok(Outcome::SigningKeyAdded(id)) => Pb::SigningKeyAdded(id.0),
             Ok(Outcome::IdentityProviderPut(id)) => Pb::IdentityProviderPut(id.0),
@@ -192,11 +189,9 @@ impl Record for Result<Outcome, Refusal> {
                 position: m.position,
             },
             Pb::Linked(m) => Outcome::Linked { link: LinkId(m.link), position: m.position },
-            Pb::Evicted(m) => Outcome::Evicted(Evicted::from_message(m)?),
-            Pb::TimesRepaired(is_complete) => Outcome::TimesRepaired { is_complete },
-            Pb::VoidDropped(m) => Outcome::VoidDropped { entries: m.entries, is_complete: m.complete },
+            Pb::Evicted(m) => Outcome::Evicted(m),
+            Pb::InvalidatedDropped(m) => Outcome::InvalidatedDropped { entries: m.entries, is_complete: m.complete },
             Pb::Swept(m) => Outcome::Swept { rows: m.rows, is_complete: m.complete },
-            Pb::EntriesIndexed(m) => Outcome::EntriesIndexed { complete: m.complete },
             Pb::TokenCreated(id) => Outcome::TokenCreated(TokenId(id)),
             Pb::SigningKeyAdded(id) => Outcome::SigningKeyAdded(SigningKeyId(id)),
             Pb::IdentityProviderPut(id) => Outcome::IdentityProviderPut(IdentityProviderId(id)),
@@ -227,32 +222,29 @@ impl Record for WatchEvent {
                 kind: Some(match &change.kind {
                     Changed::Configuration => pb::change::Kind::Configuration(pb::ConfigurationChanged {}),
                     Changed::Purged(entry) => pb::change::Kind::Purged(entry_to(entry)),
-                    Changed::Tag(entry, row) => {
-                        let tag = Some(pb::TagChanged { entry: Some(entry_to(entry)), row: Some(row.to_message()) });
-                        return pb::WatchEvent { event: Some(Event::Progress(change.revision.0)), tag };
-                    }
+                    Changed::Tag(entry, row) => pb::change::Kind::Tag(pb::TagChanged {
+                        entry: Some(entry_to(entry)),
+                        row: Some(row.to_message()),
+                    }),
                 }),
             }),
         };
-        pb::WatchEvent { event: Some(event), tag: None }
+        pb::WatchEvent { event: Some(event) }
     }
 
     fn from_message(m: pb::WatchEvent) -> Result<Self, DecodeError> {
         use pb::watch_event::Event;
         Ok(match required(m.event, "WatchEvent", "event")? {
-            Event::Progress(revision) => match m.tag {
-                None => Self::Progress(Revision(revision)),
-                Some(pb::TagChanged { entry, row }) => {
-                    let row = TagEntry::from_message(required(row, "TagChanged", "row")?)?;
-                    let kind = Changed::Tag(entry_from(entry)?, Box::new(row));
-                    Self::Changed(Change { revision: Revision(revision), kind })
-                }
-            },
+            Event::Progress(revision) => Self::Progress(Revision(revision)),
             Event::Change(change) => Self::Changed(Change {
                 revision: Revision(change.revision),
                 kind: match required(change.kind, "Change", "kind")? {
                     pb::change::Kind::Configuration(pb::ConfigurationChanged {}) => Changed::Configuration,
                     pb::change::Kind::Purged(entry) => Changed::Purged(entry_from(Some(entry))?),
+                    pb::change::Kind::Tag(pb::TagChanged { entry, row }) => {
+                        let row = TagEntry::from_message(required(row, "TagChanged", "row")?)?;
+                        Changed::Tag(entry_from(entry)?, Box::new(row))
+                    }
                 },
             }),
         })

@@ -3,28 +3,21 @@
 use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
-use super::fields::{
-    all, digest, entry_from, entry_to, key_from, key_to, millis, optional, region, repository, required, tag,
-};
+use super::fields::{all, entry_from, entry_to, key_from, key_to, millis, optional, region, repository, required, tag};
 use super::object;
-use super::pb::meta::v1 as pb;
-use crate::domain::cleanup::CleanupPolicy;
-use crate::domain::configuration::Configuration;
-use crate::domain::entry::{BlobLocation, ContentAccess, Descriptor, Route, TagEntry, TagKey};
-use crate::domain::epoch::{FencingToken, Revision};
-use crate::domain::identity::{ClaimRule, GitLabInstance, IdentityProvider};
-use crate::domain::lease::LeaseKey;
-use crate::domain::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
-use crate::domain::preview::{Preview, PreviewQuery};
-use crate::domain::principal::{SigningKey, Token};
-use crate::domain::query::{
+use crate::cache::cleanup_preview::{Preview, PreviewQuery};
+use crate::cache::entry::{BlobLocation, TagKey};
+use crate::cache::lease::LeaseKey;
+use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
+use crate::configuration::Configuration;
+use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use crate::epoch::{FencingToken, Revision};
+use crate::metadata::query::{
     Consistency, ContentQuery, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TagView,
-    UpstreamContent, UsagePage, UsageQuery,
+    UpstreamContent,
 };
-use crate::domain::registry::{Group, GroupId, Link, Registry, RegistryId, UpstreamId};
-use crate::domain::time::Timestamp;
-use crate::domain::traffic::{TrafficQuery, TrafficSums};
-use crate::domain::upstream::Upstream;
+use crate::pb::meta::v1 as pb;
+use crate::time::Timestamp;
 
 /// A query, and how up to date its response must be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +39,7 @@ impl Record for ReadRequest {
                 repository: repository.as_str().to_owned(),
                 tag: tag.as_str().to_owned(),
             }),
-            Query::DeliveredFrom { upstream, repository } => Pb::DeliveredFrom(pb::DeliveredFromQuery {
+            Query::FetchedFrom { upstream, repository } => Pb::FetchedFrom(pb::FetchedFromQuery {
                 upstream: upstream.0,
                 repository: repository.as_str().to_owned(),
             }),
@@ -60,8 +53,7 @@ impl Record for ReadRequest {
             Query::EntryCounts => Pb::EntryCounts(pb::AllQuery {}),
             Query::Tokens(group) => Pb::Tokens(pb::TokenQuery { group: group.map(|group| group.0) }),
             Query::Stories(query) => Pb::Stories(query.to_message()),
-            Query::DailyUsage(query) => Pb::DailyUsage(query.to_message()),
-            Query::Traffic(query) => Pb::Traffic(query.to_message()),
+            Query::Statistics(query) => Pb::Statistics(query.clone()),
             Query::Storage(query) => Pb::Storage(query.to_message()),
             Query::Objects(query) => Pb::Objects(query.to_message()),
             Query::UnknownObjects { region, objects } => Pb::UnknownObjects(object::keys_to(region.as_str(), objects)),
@@ -84,9 +76,9 @@ impl Record for ReadRequest {
                 repository: repository(&m.repository, "TagEntryQuery")?,
                 tag: tag(&m.tag, "TagEntryQuery")?,
             },
-            Pb::DeliveredFrom(m) => Query::DeliveredFrom {
+            Pb::FetchedFrom(m) => Query::FetchedFrom {
                 upstream: UpstreamId(m.upstream),
-                repository: repository(&m.repository, "DeliveredFromQuery")?,
+                repository: repository(&m.repository, "FetchedFromQuery")?,
             },
             Pb::IsSignedOut(m) => Query::IsSignedOut { owner: m.owner, ends_at: Timestamp(m.ends_at) },
             Pb::Content(m) => Query::Content(ContentQuery::from_message(m)?),
@@ -96,8 +88,7 @@ impl Record for ReadRequest {
             Pb::EntryCounts(pb::AllQuery {}) => Query::EntryCounts,
             Pb::Tokens(m) => Query::Tokens(m.group.map(GroupId)),
             Pb::Stories(m) => Query::Stories(Record::from_message(m)?),
-            Pb::DailyUsage(m) => Query::DailyUsage(UsageQuery::from_message(m)?),
-            Pb::Traffic(m) => Query::Traffic(TrafficQuery::from_message(m)?),
+            Pb::Statistics(m) => Query::Statistics(m),
             Pb::Storage(m) => Query::Storage(StorageQuery::from_message(m)?),
             Pb::Objects(m) => Query::Objects(ObjectsQuery::from_message(m)?),
             Pb::UnknownObjects(m) => {
@@ -123,7 +114,7 @@ impl Record for QueryResponse {
             Self::Configuration(configuration) => Pb::Configuration(configuration.to_message()),
             Self::Tag(view) => Pb::Tag(view.to_message()),
             Self::TagEntry(entry) => Pb::TagEntry(pb::TagEntryView { entry: entry.as_ref().map(Record::to_message) }),
-            Self::DeliveredFrom(delivered_from) => Pb::DeliveredFrom(*delivered_from),
+            Self::FetchedFrom(fetched_from) => Pb::FetchedFrom(*fetched_from),
             Self::IsSignedOut(is_signed_out) => Pb::IsSignedOut(*is_signed_out),
             Self::Content(view) => Pb::Content(view.to_message()),
             Self::Usage(usage) => Pb::Usage(pb::UsageView { usage: usage.as_ref().map(Record::to_message) }),
@@ -134,8 +125,7 @@ impl Record for QueryResponse {
                 Pb::Tokens(pb::TokensView { tokens: tokens.iter().map(Record::to_message).collect() })
             }
             Self::Stories(found) => Pb::Stories(found.to_message()),
-            Self::DailyUsage(page) => Pb::DailyUsage(page.to_message()),
-            Self::Traffic(sums) => Pb::Traffic(sums.to_message()),
+            Self::Statistics(sums) => Pb::Statistics(sums.clone()),
             Self::Storage(view) => Pb::Storage(view.to_message()),
             Self::Objects(page) => Pb::Objects(page.to_message()),
             Self::UnknownObjects(objects) => Pb::UnknownObjects(object::keys_to("", objects)),
@@ -151,7 +141,7 @@ impl Record for QueryResponse {
             Pb::Tag(m) => Self::Tag(TagView::from_message(m)?),
             Pb::TagEntry(m) => Self::TagEntry(optional(m.entry)?),
             Pb::IsSignedOut(is_signed_out) => Self::IsSignedOut(is_signed_out),
-            Pb::DeliveredFrom(delivered_from) => Self::DeliveredFrom(delivered_from),
+            Pb::FetchedFrom(fetched_from) => Self::FetchedFrom(fetched_from),
             Pb::Content(m) => Self::Content(ContentView::from_message(m)?),
             Pb::Usage(m) => Self::Usage(optional(m.usage)?),
             Pb::Entries(m) => Self::Entries(EntryPage::from_message(m)?),
@@ -159,48 +149,11 @@ impl Record for QueryResponse {
             Pb::EntryCounts(m) => Self::EntryCounts(EntryCounts::from_message(m)?),
             Pb::Tokens(m) => Self::Tokens(all(m.tokens)?),
             Pb::Stories(m) => Self::Stories(Record::from_message(m)?),
-            Pb::DailyUsage(m) => Self::DailyUsage(UsagePage::from_message(m)?),
-            Pb::Traffic(m) => Self::Traffic(TrafficSums::from_message(m)?),
+            Pb::Statistics(m) => Self::Statistics(m),
             Pb::Storage(m) => Self::Storage(StorageView::from_message(m)?),
             Pb::Objects(m) => Self::Objects(ObjectsPage::from_message(m)?),
             Pb::UnknownObjects(m) => Self::UnknownObjects(object::keys_from(&m)?),
             Pb::Preview(m) => Self::Preview(Preview::from_message(m)?),
-        })
-    }
-}
-
-impl Record for Configuration {
-    type Message = pb::Configuration;
-
-    fn to_message(&self) -> pb::Configuration {
-        pb::Configuration {
-            revision: self.revision.0,
-            groups: self.groups.iter().map(Record::to_message).collect(),
-            registries: self.registries.iter().map(Record::to_message).collect(),
-            upstreams: self.upstreams.iter().map(Record::to_message).collect(),
-            links: self.links.iter().map(Record::to_message).collect(),
-            tokens: self.tokens.iter().map(Record::to_message).collect(),
-            signing_keys: self.signing_keys.iter().map(Record::to_message).collect(),
-            cleanup_policies: self.cleanup_policies.iter().map(Record::to_message).collect(),
-            identity_providers: self.identity_providers.iter().map(Record::to_message).collect(),
-            claim_rules: self.claim_rules.iter().map(Record::to_message).collect(),
-            gitlab: self.gitlab.as_ref().map(Record::to_message),
-        }
-    }
-
-    fn from_message(m: pb::Configuration) -> Result<Self, DecodeError> {
-        Ok(Self {
-            revision: Revision(m.revision),
-            groups: all::<Group>(m.groups)?,
-            registries: all::<Registry>(m.registries)?,
-            upstreams: all::<Upstream>(m.upstreams)?,
-            links: all::<Link>(m.links)?,
-            tokens: all::<Token>(m.tokens)?,
-            signing_keys: all::<SigningKey>(m.signing_keys)?,
-            cleanup_policies: all::<CleanupPolicy>(m.cleanup_policies)?,
-            identity_providers: all::<IdentityProvider>(m.identity_providers)?,
-            claim_rules: all::<ClaimRule>(m.claim_rules)?,
-            gitlab: optional::<GitLabInstance>(m.gitlab)?,
         })
     }
 }
@@ -222,66 +175,6 @@ impl Record for TagKey {
             registry: RegistryId(m.registry),
             repository: repository(&m.repository, NAME)?,
             tag: tag(&m.tag, NAME)?,
-        })
-    }
-}
-
-impl Record for TagView {
-    type Message = pb::TagView;
-
-    fn to_message(&self) -> pb::TagView {
-        pb::TagView {
-            route: self.route.as_ref().map(Record::to_message),
-            entry: self.entry.as_ref().map(Record::to_message),
-        }
-    }
-
-    fn from_message(m: pb::TagView) -> Result<Self, DecodeError> {
-        Ok(Self { route: optional::<Route>(m.route)?, entry: optional::<TagEntry>(m.entry)? })
-    }
-}
-
-impl Record for ContentQuery {
-    type Message = pb::ContentQuery;
-
-    fn to_message(&self) -> pb::ContentQuery {
-        pb::ContentQuery {
-            upstreams: self.upstreams.iter().map(|id| id.0).collect(),
-            repository: self.repository.as_str().to_owned(),
-            digest: self.digest.hash().to_vec(),
-            region: self.region.as_str().to_owned(),
-        }
-    }
-
-    fn from_message(m: pb::ContentQuery) -> Result<Self, DecodeError> {
-        const NAME: &str = "ContentQuery";
-        Ok(Self {
-            upstreams: m.upstreams.into_iter().map(UpstreamId).collect(),
-            repository: repository(&m.repository, NAME)?,
-            digest: digest(&m.digest, NAME)?,
-            region: region(&m.region, NAME)?,
-        })
-    }
-}
-
-impl Record for UpstreamContent {
-    type Message = pb::UpstreamContent;
-
-    fn to_message(&self) -> pb::UpstreamContent {
-        pb::UpstreamContent {
-            upstream: self.upstream.0,
-            access: self.access.as_ref().map(Record::to_message),
-            descriptor: self.descriptor.as_ref().map(Record::to_message),
-            may_share: self.may_share,
-        }
-    }
-
-    fn from_message(m: pb::UpstreamContent) -> Result<Self, DecodeError> {
-        Ok(Self {
-            upstream: UpstreamId(m.upstream),
-            access: optional::<ContentAccess>(m.access)?,
-            descriptor: optional::<Descriptor>(m.descriptor)?,
-            may_share: m.may_share,
         })
     }
 }

@@ -1,8 +1,8 @@
 //! Rules of upstreams: domain ↔ protobuf.
 
 use super::codec::{DecodeError, Record};
-use super::pb::meta::v1 as pb;
-use crate::domain::rule::{Effect, Rule, Rules};
+use crate::configuration::rule::{Effect, Rule, Rules};
+use crate::pb::meta::v1 as pb;
 
 const NAME: &str = "Rule";
 

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
 use super::fields::{credential_from, millis};
-use super::pb::meta::v1 as pb;
 use super::rule::{rules_from, rules_to};
-use crate::domain::counterpart::CounterpartExceptions;
-use crate::domain::epoch::Epoch;
-use crate::domain::namespace::Namespace;
-use crate::domain::registry::{GroupId, UpstreamId};
-use crate::domain::rule::OwnedImages;
-use crate::domain::secret::SealedSecret;
-use crate::domain::time::Timestamp;
-use crate::domain::upstream::{ApprovedSettings, Credentials, OnError, OnNotFound, Upstream, UpstreamSettings};
+use crate::configuration::counterpart::CounterpartExceptions;
+use crate::configuration::registry::{GroupId, UpstreamId};
+use crate::configuration::rule::OwnedImages;
+use crate::configuration::secret::SealedSecret;
+use crate::configuration::upstream::{ApprovedSettings, Credentials, OnError, OnNotFound, Upstream, UpstreamSettings};
+use crate::epoch::Epoch;
+use crate::image::namespace::Namespace;
+use crate::pb::meta::v1 as pb;
+use crate::time::Timestamp;
 
 impl Record for SealedSecret {
     type Message = pb::SealedSecret;

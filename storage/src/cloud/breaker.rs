@@ -1,5 +1,8 @@
 //! The circuit breaker of a bucket. While the bucket does not answer, requests fail at once, so that pulls go to the upstream
 //! without waiting. Probes in the background find out when it answers again.
+//!
+//! Pulls do not probe, because such a pull would wait. A process that starts without its bucket keeps the breaker open until the
+//! layout of the bucket is checked.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;

@@ -227,7 +227,7 @@ mod tests {
     use std::time::Duration;
 
     use object_store::signer::Method;
-    use roadstead_proto::domain::secret::Secret;
+    use roadstead_proto::configuration::secret::Secret;
 
     use super::*;
 

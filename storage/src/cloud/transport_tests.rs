@@ -4,7 +4,7 @@
 
 use std::sync::Mutex;
 
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
 
 use super::*;
 use crate::blob::BlobStore as _;
@@ -73,7 +73,7 @@ impl HttpService for Bucket {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let behaviour = *self.0.lock().unwrap();
         let is_object = request.uri().path().contains("/sha256/");
-        let bytes = if is_object { sample().bytes } else { Bytes::from_static(b"roadstead-store 1\n") };
+        let bytes = if is_object { sample().bytes } else { Bytes::from_static(b"roadstead-store 2\n") };
         let mut response = HttpResponse::new(bytes.clone().into());
         let mut headers = vec![
             ("content-length", bytes.len().to_string()),

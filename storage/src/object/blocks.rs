@@ -13,16 +13,16 @@ use bytes::{Buf as _, Bytes};
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use object_store::{GetOptions, GetRange, GetResultPayload, ObjectStoreExt as _};
-use roadstead_proto::domain::digest::Verifier;
-use roadstead_proto::domain::entry::ObjectKey;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::Verifier;
 use roadstead_proto::offload::offload;
 
-use super::pool::Pool;
+use super::buffer_pool::Pool;
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::key;
 use crate::object::error::translate;
-use crate::object::inner::Inner;
+use crate::object::shared_state::Inner;
 
 /// Blocks per call to a blocking thread: enough to make the cost of the call negligible, and so few that a large read
 /// does not hold a whole chunk.

@@ -3,9 +3,10 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use roadstead_proto::cache::entry::ObjectKey;
+
 use super::cloud_error::{CloudErrorResponse, advice};
 use crate::error::{Cause, Operation, Rejection, StorageError};
-use roadstead_proto::domain::entry::ObjectKey;
 
 /// Formats the advice for an error as the end of a sentence, or returns an empty string.
 pub(crate) fn advised(error: &(dyn std::error::Error + 'static)) -> String {

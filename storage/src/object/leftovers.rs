@@ -1,17 +1,16 @@
 //! Removes what killed processes have left in a store, and no listing of objects contains.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use futures::TryStreamExt as _;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
-use roadstead_proto::domain::time::Timestamp;
 use roadstead_proto::offload::offload;
+use roadstead_proto::time::Timestamp;
 
-use super::inner::Inner;
 use super::list::modified;
+use super::shared_state::Inner;
 use crate::key;
 
 /// Removes the leftovers that were last written before this time. A failure is logged, and the next call tries again.
@@ -46,7 +45,7 @@ fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
     let objects = key::ALGORITHMS.map(|algorithm| root.join(key::folder(algorithm)));
     for folder in objects.iter().chain(&days) {
         for path in paths_in(folder)? {
-            if path.to_str().and_then(key::staged_for).is_some() && is_old(&path) {
+            if path.to_str().and_then(key::target_of_temp_file).is_some() && is_old(&path) {
                 ignore(io::ErrorKind::NotFound, fs::remove_file(path))?;
             }
         }

@@ -6,15 +6,15 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::time::Timestamp;
 
 use super::local::LocalDirectory;
 use crate::blob::{ListedObject, ListingScope};
 use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::object::error::without_object;
-use crate::object::inner::Inner;
+use crate::object::shared_state::Inner;
 
 type ObjectListing = BoxStream<'static, Result<ListedObject, StorageError>>;
 

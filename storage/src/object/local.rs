@@ -1,9 +1,9 @@
 //! A local directory as object storage: the parts that `LocalFileSystem` does not handle.
 //!
-//! As of object_store 0.14.2, it stages into `<name>#<n>` beside the target and renames. With `with_fsync(true)` it
+//! As of object_store 0.14.2, it writes to `<name>#<n>` beside the target and renames. With `with_fsync(true)` it
 //! syncs the file before and the directory after the rename, and directories that it creates, so an acknowledged put
 //! survives a power loss. It does not sync deletes (garbage collection finds an object whose delete was lost). It does
-//! not remove staging files of a killed process, nor those of a failed commit, because a failed `complete` has already
+//! not remove temporary files of a killed process, nor those of a failed commit, because a failed `complete` has already
 //! forgotten the name. Both are removed here.
 
 use std::any::Any;
@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use object_store::local::LocalFileSystem;
-use roadstead_proto::domain::digest::{Algorithm, Digest};
-use roadstead_proto::domain::entry::ObjectKey;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::offload::offload;
 
 use crate::checksums::ChecksumBuilder;
-use crate::floor::FreeSpaceFloor;
+use crate::free_space::FreeSpaceFloor;
 use crate::key;
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// Why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ pub(super) struct LocalDirectory {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StartupCleanup {
     /// Number of files that were never committed.
-    pub(super) staged: usize,
+    pub(super) temp_files: usize,
     /// Number of checksum files without an object.
     pub(super) checksums: usize,
 }
@@ -64,7 +64,7 @@ impl LocalDirectory {
                 let removed = remove_leftovers(root).map_err(failed("removing leftover files"))?;
                 if removed != StartupCleanup::default() {
                     tracing::info!(
-                        removed.staged,
+                        removed.temp_files,
                         removed.checksums,
                         "removed leftover files of an earlier process from storage"
                     );
@@ -94,16 +94,16 @@ impl LocalDirectory {
 
     /// Creates the file for a body of `key`. It has number 0, and uploads are numbered from 1, so a start removes both
     /// in the same way. Blocks.
-    pub(super) fn stage(
+    pub(super) fn create_temp_file(
         &self,
         key: ObjectKey,
         checksum_builder: ChecksumBuilder,
         guard: Box<dyn Any + Send>,
-    ) -> io::Result<Staged> {
+    ) -> io::Result<TempFile> {
         self.admit(0)?;
         let mut name = self.object(&key).into_os_string();
         name.push("#0");
-        Staged::create(key, name.into(), checksum_builder, self.floor, guard)
+        TempFile::create(key, name.into(), checksum_builder, self.floor, guard)
     }
 
     /// The path of an object's content.
@@ -111,8 +111,8 @@ impl LocalDirectory {
         self.root.join(key::object_path(key).as_ref())
     }
 
-    /// Removes the staging files of one key. Only the writer of that key may call this, after its commit failed.
-    pub(super) async fn clear_staged(self: &Arc<Self>, key: ObjectKey) {
+    /// Removes the temporary files of one key. Only the writer of that key may call this, after its commit failed.
+    pub(super) async fn clear_temp_files(self: &Arc<Self>, key: ObjectKey) {
         let paths = [key::object_path(&key), key::checksums_path(&key)].map(|path| self.root.join(path.as_ref()));
         let cleared = offload(move || {
             for path in paths {
@@ -129,7 +129,7 @@ impl LocalDirectory {
         if let Err(error) = cleared.await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "failed to remove staging files; the next start removes them"
+                "failed to remove temporary files; the next start removes them"
             );
         }
     }
@@ -170,16 +170,16 @@ fn files(root: &Path, algorithm: Algorithm) -> io::Result<impl Iterator<Item = S
 fn remove_leftovers(root: &Path) -> io::Result<StartupCleanup> {
     let mut removed = StartupCleanup::default();
     let top = fs::read_dir(root)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    for name in top.filter(|name| matches!(key::staged_for(name), Some(key::MARKER | key::PROBE))) {
+    for name in top.filter(|name| matches!(key::target_of_temp_file(name), Some(key::MARKER | key::PROBE))) {
         fs::remove_file(root.join(name))?;
-        removed.staged += 1;
+        removed.temp_files += 1;
     }
     for algorithm in key::ALGORITHMS {
         let folder = root.join(key::folder(algorithm));
         for name in files(root, algorithm)? {
-            if key::staged_for(&name).is_some_and(|of| key::parse_file(algorithm, of).is_some()) {
+            if key::target_of_temp_file(&name).is_some_and(|of| key::parse_file(algorithm, of).is_some()) {
                 fs::remove_file(folder.join(name))?;
-                removed.staged += 1;
+                removed.temp_files += 1;
             } else if let Some(object) = key::checksums_of(&name)
                 && key::parse_file(algorithm, object).is_some()
                 && !folder.join(object).try_exists()?

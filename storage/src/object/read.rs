@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use object_store::ObjectStoreExt as _;
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::limits::CHUNK_BYTES;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::limits::CHUNK_BYTES;
 
 use super::blocks::{BlockCheck, Blocks};
 use super::stored_checksums;
@@ -22,7 +22,7 @@ use crate::blob::{BlobStream, check_range};
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, StorageError};
 use crate::key;
-use crate::object::inner::Inner;
+use crate::object::shared_state::Inner;
 
 pub(super) async fn get(
     inner: &Arc<Inner>,

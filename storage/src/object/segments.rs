@@ -9,13 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
-use roadstead_proto::domain::daily::Day;
+use roadstead_proto::day::Day;
 
 use super::tier::ObjectTier;
 use crate::error::{Operation, StorageError};
 use crate::key::{self, SegmentName};
 use crate::object::error::without_object;
-use crate::object::inner::Inner;
+use crate::object::shared_state::Inner;
 
 /// A stored segment.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,21 +11,21 @@ use futures::stream::BoxStream;
 use object_store::multipart::MultipartStore;
 use object_store::signer::{Method, Signer};
 use object_store::{ObjectStore, ObjectStoreExt as _};
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::offload::offload;
+use roadstead_proto::time::Timestamp;
 
-use super::inner::{BackendError, Inner, MARKER_TEXT, Options};
 use super::local::LocalDirectory;
+use super::shared_state::{BackendError, Inner, Options, check_marker_text, marker_text};
 use super::{list, read, upload, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError, TaskAborted};
-use crate::floor::FreeSpaceFloor;
+use crate::free_space::FreeSpaceFloor;
 use crate::key;
-use crate::memory::ChecksumMemory;
+use crate::memory_caches::ChecksumMemory;
 use crate::object::error::without_object;
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// The clients of a bucket. Names are relative to the configured prefix.
 #[derive(Clone)]
@@ -47,7 +47,14 @@ impl ObjectTier {
     /// Opens a local directory, and creates it if missing. Removes leftovers of a killed process.
     pub async fn open_local(path: &Path, keys: &ChecksumKeys, options: Options) -> Result<Self, BackendError> {
         let path = path.to_owned();
-        let opened = offload(move || LocalDirectory::open(&path, FreeSpaceFloor(options.min_free_bytes))).await;
+        let open = move || {
+            // Before the leftovers are removed, so that a store of another format stays as it is.
+            if let Ok(marker) = std::fs::read(path.join(key::MARKER)) {
+                check_marker_text(&marker)?;
+            }
+            Ok::<_, BackendError>(LocalDirectory::open(&path, FreeSpaceFloor(options.min_free_bytes))?)
+        };
+        let opened = offload(open).await;
         let (directory, store) = opened.map_err(|_| StorageError::unavailable(Operation::Probe, TaskAborted))??;
         Self::checked(Inner::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options)).await
     }
@@ -115,12 +122,12 @@ impl BlobStore for ObjectTier {
         write::put(&self.inner, key, body).await
     }
 
-    async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
-        write::stage(&self.inner, key).await
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+        write::create_temp_file(&self.inner, key).await
     }
 
-    async fn commit(&self, staged: Staged) -> Result<ObjectStat, StorageError> {
-        write::commit(&self.inner, staged).await
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+        write::commit(&self.inner, temp_file).await
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {
@@ -160,7 +167,7 @@ impl BlobStore for ObjectTier {
     async fn probe(&self) -> Result<(), StorageError> {
         let result = async {
             self.inner.check_present(Operation::Probe).await?;
-            let written = self.inner.store.put(&key::PROBE.into(), MARKER_TEXT.into()).await;
+            let written = self.inner.store.put(&key::PROBE.into(), marker_text().into()).await;
             written.map(drop).map_err(|error| without_object(Operation::Probe, error))
         };
         result.await

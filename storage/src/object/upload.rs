@@ -22,11 +22,11 @@ use object_store::path::Path;
 use object_store::{
     Error, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload, PutResult, Result, UploadPart,
 };
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::time::Timestamp;
 
-use super::inner::Inner;
 use super::list::modified;
+use super::shared_state::Inner;
 use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::object::error::without_object;

@@ -19,22 +19,22 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use object_store::{MultipartUpload, ObjectStoreExt as _, PutPayload};
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::limits::CHUNK_BYTES;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::limits::CHUNK_BYTES;
 use roadstead_proto::offload::offload;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
-use super::writers::KeyGuard;
+use super::one_writer_per_key::KeyGuard;
 use super::{stored_checksums, upload};
 use crate::blob::{ObjectStat, PutBody};
 use crate::checksums::ChecksumBuilder;
 use crate::error::{Operation, Rejection, StorageError, TaskAborted};
 use crate::key;
 use crate::object::error::{from_file_error, translate};
-use crate::object::inner::Inner;
+use crate::object::shared_state::Inner;
 use crate::parts::part_at;
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// Smaller pieces are copied together. Otherwise a slow body would become a list of thousands of small slices, each of
 /// which keeps its whole network buffer in memory.
@@ -66,26 +66,26 @@ const UNCOUNTED_BYTES: usize = 64 * 1024;
 type WriteGuard = Box<dyn Any + Send>;
 
 /// Creates a file for the body of `key`, if the store is a directory.
-pub(super) async fn stage(inner: &Arc<Inner>, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
+pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
     let Some(local) = inner.local.clone() else { return Ok(None) };
     let key = *key;
     let guard = inner.writers.lock(key).await;
     let checksum_builder = ChecksumBuilder::new(&inner.checksum_keys);
-    let staged = offload(move || local.stage(key, checksum_builder, Box::new(guard))).await;
-    match staged {
-        Ok(staged) => staged.map(Some).map_err(|error| from_file_error(Operation::Put, error)),
+    let temp_file = offload(move || local.create_temp_file(key, checksum_builder, Box::new(guard))).await;
+    match temp_file {
+        Ok(temp_file) => temp_file.map(Some).map_err(|error| from_file_error(Operation::Put, error)),
         Err(_) => Err(StorageError::unavailable(Operation::Put, TaskAborted)),
     }
 }
 
-/// Commits a staged body in a separate task. If the caller is dropped, the commit is undone.
-pub(super) async fn commit(inner: &Arc<Inner>, mut staged: Staged) -> Result<ObjectStat, StorageError> {
+/// Commits a temporary file in a separate task. If the caller is dropped, the commit is undone.
+pub(super) async fn commit(inner: &Arc<Inner>, mut temp_file: TempFile) -> Result<ObjectStat, StorageError> {
     let inner = Arc::clone(inner);
-    let key = *staged.key();
+    let key = *temp_file.key();
     let (sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
-        let guard = staged.take_guard();
-        let result = inner.finish_staged(&key, staged).await;
+        let guard = temp_file.take_guard();
+        let result = inner.finish_temp_file(&key, temp_file).await;
         let undo = guard.map(|guard| (inner, key, guard));
         drop(sender.send(result.map(|stat| UnacknowledgedCommit { stat, undo })));
     });
@@ -273,7 +273,7 @@ impl Upload {
 
     async fn abort(mut self, key: &ObjectKey) {
         self.parts.shutdown().await;
-        // After a failed commit, a local upload returns "aborted" here: it has forgotten its file, which `clear_staged`
+        // After a failed commit, a local upload returns "aborted" here: it has forgotten its file, which `clear_temp_files`
         // then removes.
         if let Err(error) = self.handle.abort().await {
             tracing::debug!(%key, error = &error as &dyn std::error::Error, "failed to abort an upload");
@@ -313,18 +313,18 @@ impl Inner {
     }
 
     /// Like `finish`, for a body that is already in its file.
-    async fn finish_staged(&self, key: &ObjectKey, mut staged: Staged) -> Result<ObjectStat, StorageError> {
+    async fn finish_temp_file(&self, key: &ObjectKey, mut temp_file: TempFile) -> Result<ObjectStat, StorageError> {
         let Some(local) = self.local.clone() else {
-            return Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::NotStaged(*key) });
+            return Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::ForeignTempFile(*key) });
         };
-        let checksum_builder = staged.take_checksum_builder();
+        let checksum_builder = temp_file.take_checksum_builder();
         let target = local.object(key);
         let size = checksum_builder.size();
         let committed = async {
             if size > CHUNK_BYTES {
                 stored_checksums::store(self, key, &checksum_builder.finish()).await?;
             }
-            let renamed = offload(move || staged.rename(&target)).await;
+            let renamed = offload(move || temp_file.rename(&target)).await;
             let renamed = renamed.map_err(|_| StorageError::unavailable(Operation::Put, TaskAborted))?;
             renamed.map_err(|error| from_file_error(Operation::Put, error))
         };
@@ -349,7 +349,7 @@ impl Inner {
             }
         }
         if let Some(local) = &self.local {
-            local.clear_staged(*key).await;
+            local.clear_temp_files(*key).await;
         }
     }
 }

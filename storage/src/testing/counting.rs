@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use roadstead_proto::domain::digest::Digest;
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::{Operation, StorageError};
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// Counts the calls to an inner store.
 #[derive(Debug)]
@@ -67,13 +67,13 @@ impl BlobStore for CountingStore {
         self.inner.put(key, body).await
     }
 
-    async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
-        self.inner.stage(key).await
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+        self.inner.create_temp_file(key).await
     }
 
-    async fn commit(&self, staged: Staged) -> Result<ObjectStat, StorageError> {
-        self.count(Operation::Put, staged.key());
-        self.inner.commit(staged).await
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+        self.count(Operation::Put, temp_file.key());
+        self.inner.commit(temp_file).await
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {

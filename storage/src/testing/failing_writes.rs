@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::{Operation, Rejection, StorageError};
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// Where writes fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,21 +77,21 @@ impl BlobStore for FailingWrites {
         }
     }
 
-    async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
         let failure = self.failure();
         if failure == WriteFailure::AtOpen {
             return Err(disk_full());
         }
-        let mut staged = self.inner.stage(key).await?;
-        if let (WriteFailure::After(limit), Some(staged)) = (failure, &mut staged) {
-            staged.fail_after(limit);
+        let mut temp_file = self.inner.create_temp_file(key).await?;
+        if let (WriteFailure::After(limit), Some(temp_file)) = (failure, &mut temp_file) {
+            temp_file.fail_after(limit);
         }
-        Ok(staged)
+        Ok(temp_file)
     }
 
-    async fn commit(&self, staged: Staged) -> Result<ObjectStat, StorageError> {
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
         match self.failure() {
-            WriteFailure::Nowhere => self.inner.commit(staged).await,
+            WriteFailure::Nowhere => self.inner.commit(temp_file).await,
             _ => Err(disk_full()),
         }
     }

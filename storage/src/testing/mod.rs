@@ -1,14 +1,5 @@
-//! Test helpers for this crate and for crates that use it.
-//!
-//! | file | contents |
-//! |---|---|
-//! | [`suite`] | the guarantees of [`crate::blob::BlobStore`], one test function each |
-//! | [`faulty`] | an object store with injected faults: outage, refusal, delay, lost response, damaged bytes |
-//! | [`failing_writes`] | a blob store whose writes fail as on a full disk, at a chosen byte |
-//! | [`gate`] | a point where tasks wait until the test opens it |
-//! | [`signing`] | a store that supports signed URLs |
-//! | [`counting`] | counts calls and requested bytes per digest |
-//! | [`sample`] | sample bodies with their keys |
+//! Test helpers for this crate and for crates that use it: the conformance [`suite`] of [`crate::blob::BlobStore`], and stores that
+//! inject faults or count calls.
 
 #![allow(clippy::unwrap_used, clippy::missing_panics_doc, reason = "a failed unwrap is a failed test")]
 

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
-use roadstead_proto::domain::digest::{Algorithm, Digest};
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::epoch::FencingToken;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::image::digest::{Algorithm, Digest};
 
 use super::gate::Gate;
 use crate::ChecksumKeys;
 use crate::blob::{BlobStore, BlobStream, BodyStream, PutBody};
-use crate::error::BodyError;
-use crate::error::StorageError;
+use crate::error::{BodyError, StorageError};
 
 /// The keys of checksums in tests.
 pub fn checksum_keys() -> ChecksumKeys {

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::StorageError;
-use crate::staged::Staged;
+use crate::temp_file::TempFile;
 
 /// Adds URLs to an inner store. No server listens at them.
 #[derive(Debug)]
@@ -45,12 +45,12 @@ impl BlobStore for SigningStore {
         self.inner.put(key, body).await
     }
 
-    async fn stage(&self, key: &ObjectKey) -> Result<Option<Staged>, StorageError> {
-        self.inner.stage(key).await
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+        self.inner.create_temp_file(key).await
     }
 
-    async fn commit(&self, staged: Staged) -> Result<ObjectStat, StorageError> {
-        self.inner.commit(staged).await
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+        self.inner.commit(temp_file).await
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
-use roadstead_proto::domain::digest::{Algorithm, Digest, Verifier};
-use roadstead_proto::domain::limits::CHUNK_BYTES;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::image::digest::{Algorithm, Digest, Verifier};
+use roadstead_proto::limits::CHUNK_BYTES;
+use roadstead_proto::time::Timestamp;
 
 use super::gate::Gate;
 use super::sample::{Sample, collect};
@@ -61,8 +61,8 @@ macro_rules! conformance {
             a_wrong_body_is_refused_and_leaves_nothing,
             a_digest_mismatch_that_the_producer_reports_is_a_refusal,
             a_dropped_put_leaves_nothing_and_releases_the_key,
-            a_staged_object_is_read_back,
-            a_dropped_staged_body_leaves_nothing,
+            a_committed_temp_file_is_read_back,
+            a_dropped_temp_file_leaves_nothing,
             objects_with_different_tokens_are_independent,
             a_repeated_put_succeeds,
             delete_removes_and_is_idempotent,
@@ -339,20 +339,20 @@ pub async fn a_dropped_put_leaves_nothing_and_releases_the_key(factory: Factory)
     }
 }
 
-/// A staged body becomes an object like any other.
-pub async fn a_staged_object_is_read_back(factory: Factory) {
+/// A temporary file becomes an object like any other.
+pub async fn a_committed_temp_file_is_read_back(factory: Factory) {
     let subject = factory().await;
     let store = &*subject.store;
     for (len, token) in [(0, 1), (100, 2), (3 * CHUNK_BYTES as usize + 7, 3)] {
         let sample = Sample::new(len, token);
-        // Only directories support staging. Other stores pass here without a check.
-        let Some(mut staged) = store.stage(&sample.key).await.unwrap() else { return };
+        // Only directories support temporary files. Other stores pass here without a check.
+        let Some(mut temp_file) = store.create_temp_file(&sample.key).await.unwrap() else { return };
         for piece in sample.bytes.chunks(70_000) {
-            staged.write(piece).unwrap();
+            temp_file.write(piece).unwrap();
         }
-        assert_eq!((staged.len(), staged.key()), (len as u64, &sample.key));
+        assert_eq!((temp_file.len(), temp_file.key()), (len as u64, &sample.key));
         assert_absent(store, &sample).await;
-        assert_eq!(store.commit(staged).await.unwrap().size, len as u64);
+        assert_eq!(store.commit(temp_file).await.unwrap().size, len as u64);
         assert_eq!(
             collect(store.get(&sample.key, len as u64, 0..len as u64).await.unwrap()).await.unwrap(),
             sample.bytes
@@ -366,14 +366,14 @@ pub async fn a_staged_object_is_read_back(factory: Factory) {
     }
 }
 
-/// A staged body is not visible before its commit. If it is dropped instead, nothing is left and the key is free again.
-pub async fn a_dropped_staged_body_leaves_nothing(factory: Factory) {
+/// A temporary file is not visible before its commit. If it is dropped instead, nothing is left and the key is free again.
+pub async fn a_dropped_temp_file_leaves_nothing(factory: Factory) {
     let subject = factory().await;
     let store = &*subject.store;
     let sample = Sample::new(100_000, 4);
-    let Some(mut staged) = store.stage(&sample.key).await.unwrap() else { return };
-    staged.write(&sample.bytes[..50_000]).unwrap();
-    drop(staged);
+    let Some(mut temp_file) = store.create_temp_file(&sample.key).await.unwrap() else { return };
+    temp_file.write(&sample.bytes[..50_000]).unwrap();
+    drop(temp_file);
     assert_absent(store, &sample).await;
     assert!(listed(store, ListingScope::All).await.is_empty());
     sample.put(store).await;

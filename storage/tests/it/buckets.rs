@@ -1,4 +1,4 @@
-//! Tests against real object stores, if these environment variables are set. `.ci/stores` starts the stores and sets
+//! Tests against real object stores, if these environment variables are set. `tests/e2e` starts the stores and sets
 //! them:
 //!
 //! ```text
@@ -14,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
 use roadstead_storage::config::{Azure, Backend, Cloud, Config, S3, S3Credentials, Service};
 use roadstead_storage::open;
 use roadstead_storage::testing::sample::checksum_keys;

@@ -82,13 +82,13 @@ async fn a_directory_is_created_with_its_parents() {
 async fn the_running_put_of_another_process_is_not_a_leftover() {
     let dir = TempDir::new().unwrap();
     let first = tier_at(dir.path()).await;
-    let staged = format!("{}#1", file(dir.path(), &Sample::new(1, 1).key).display());
-    fs::write(&staged, b"in progress").unwrap();
+    let temp_file = format!("{}#1", file(dir.path(), &Sample::new(1, 1).key).display());
+    fs::write(&temp_file, b"in progress").unwrap();
     let second = tier_at(dir.path()).await;
-    assert!(fs::exists(&staged).unwrap());
+    assert!(fs::exists(&temp_file).unwrap());
     drop((first, second));
     tier_at(dir.path()).await;
-    assert!(!fs::exists(&staged).unwrap());
+    assert!(!fs::exists(&temp_file).unwrap());
 }
 
 /// Not a separate test: the process that [`a_killed_process_leaves_nothing_after_the_next_start`] kills.
@@ -120,8 +120,8 @@ async fn a_killed_process_leaves_nothing_after_the_next_start() {
     child.kill().unwrap();
     child.wait().unwrap();
     let sample = Sample::new(LARGE, 1);
-    let staged = format!("{}#1", file_name(&file(dir.path(), &sample.key)));
-    assert_eq!(names(dir.path()), BTreeSet::from([staged]), "the process was killed during the upload");
+    let temp_file = format!("{}#1", file_name(&file(dir.path(), &sample.key)));
+    assert_eq!(names(dir.path()), BTreeSet::from([temp_file]), "the process was killed during the upload");
 
     let tier = tier_at(dir.path()).await;
     assert_eq!(names(dir.path()), BTreeSet::new());
@@ -131,7 +131,7 @@ async fn a_killed_process_leaves_nothing_after_the_next_start() {
 
 /// `LocalUpload` drops its reference to the file when its commit starts. A failed commit must still remove the file.
 #[tokio::test]
-async fn a_failed_commit_leaves_no_staging_file() {
+async fn a_failed_commit_leaves_no_temp_file() {
     let dir = TempDir::new().unwrap();
     let tier = tier_at(dir.path()).await;
     for len in [100, LARGE] {

@@ -8,15 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::local::LocalFileSystem;
-use roadstead_proto::domain::entry::ObjectKey;
-use roadstead_storage::ChecksumKeys;
+use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_storage::blob::{BlobStore, ITEM_MAX_BYTES, PutBody};
 use roadstead_storage::config::Config;
 use roadstead_storage::error::{Damage, StorageError, StorageErrorKind};
 use roadstead_storage::object::ObjectTier;
-use roadstead_storage::open;
 use roadstead_storage::testing::faulty::{FaultKind, Op, When};
 use roadstead_storage::testing::sample::{Sample, checksum_keys, collect};
+use roadstead_storage::{ChecksumKeys, open};
 use tempfile::TempDir;
 
 use crate::stores::{MIB, faulty_stack, meter, options, tier_at};
@@ -257,12 +256,12 @@ async fn links_and_pipes_in_a_shared_directory_do_no_harm() {
     fs::write(&outside, "theirs").unwrap();
     let tier = tier_at(&root).await;
     let sample = Sample::new(SMALL, 1);
-    let mut staging = file(&root, &sample.key).into_os_string();
-    staging.push("#0");
-    std::os::unix::fs::symlink(&outside, &staging).unwrap();
-    let mut staged = tier.stage(&sample.key).await.unwrap().unwrap();
-    staged.write(&sample.bytes).unwrap();
-    tier.commit(staged).await.unwrap();
+    let mut temp_path = file(&root, &sample.key).into_os_string();
+    temp_path.push("#0");
+    std::os::unix::fs::symlink(&outside, &temp_path).unwrap();
+    let mut temp_file = tier.create_temp_file(&sample.key).await.unwrap().unwrap();
+    temp_file.write(&sample.bytes).unwrap();
+    tier.commit(temp_file).await.unwrap();
     assert_eq!(fs::read(&outside).unwrap(), b"theirs");
     assert!(sample.read(&tier).await.unwrap() == sample.bytes);
 

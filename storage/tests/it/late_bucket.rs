@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
 use roadstead_storage::config::{Cloud, S3, S3Credentials, Service};
 use roadstead_storage::error::StorageErrorKind;
 use roadstead_storage::open;
@@ -17,7 +17,7 @@ use crate::buckets::stack_over;
 use crate::stores::{MIB, meter};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const LAYOUT: &str = "roadstead-store 1\n";
+const LAYOUT: &str = "roadstead-store 2\n";
 
 /// The text of the marker, or the status of all responses.
 type Behaviour = Result<&'static str, u16>;
@@ -126,12 +126,12 @@ async fn nothing_is_written_to_a_late_bucket_with_another_layout() {
     let (bucket, opened) = Bucket::open(Err(503)).await;
     let store = opened.unwrap().store;
     let sample = Sample::new(100, 1);
-    bucket.set(Ok("roadstead-store 2\n"));
+    bucket.set(Ok("roadstead-store 1\n"));
     let mut served = bucket.served.subscribe();
     let checked_twice = served.wait_for(|served| served.iter().filter(|method| *method == "GET").count() >= 2);
     drop(tokio::time::timeout(TIMEOUT, checked_twice).await.expect("the layout is checked"));
     let error = store.put(&sample.key, sample.body()).await.unwrap_err();
-    assert!(format!("{error:?}").contains("the store has the layout"), "{error:?}");
+    assert!(format!("{error:?}").contains("it has format 1"), "{error:?}");
     assert!(!served.borrow().iter().any(|method| method == "PUT"));
 }
 

@@ -8,7 +8,7 @@ use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_storage::blob::{BlobStore, ListedObject, ListingScope};
 use roadstead_storage::error::{StorageError, StorageErrorKind};
-use roadstead_storage::object::{BackendError, ObjectTier, Options};
+use roadstead_storage::object::{ObjectTier, Options};
 use roadstead_storage::testing::faulty::{FaultKind, Op, When};
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tempfile::TempDir;
@@ -136,12 +136,17 @@ async fn a_probe_requires_reads_and_writes() {
 }
 
 #[tokio::test]
-async fn a_store_with_another_layout_is_not_opened() {
-    for marker in ["roadstead-store 2\n", "", "another file"] {
+async fn a_store_with_another_format_is_not_opened() {
+    for (marker, advice) in [
+        ("roadstead-store 1\n", "start with an empty data directory and an empty bucket"),
+        ("roadstead-store 3\n", "upgrade this one"),
+        ("", "choose another bucket"),
+        ("another file", "choose another bucket"),
+    ] {
         let bucket = Arc::new(InMemory::new());
         bucket.put(&"roadstead-store".into(), marker.into()).await.unwrap();
         let error = ObjectTier::open(Arc::clone(&bucket) as _, None, &checksum_keys(), options()).await.unwrap_err();
-        assert!(matches!(&error, BackendError::Layout { found } if found == marker), "{error:?}");
+        assert!(error.to_string().contains(advice), "{error}");
         let objects: Vec<_> = bucket.list(None).try_collect().await.unwrap();
         assert_eq!(objects.len(), 1, "nothing was written to it");
     }
@@ -161,7 +166,7 @@ async fn a_full_disk_refuses_writes_and_serves_reads() {
     assert!(stored.read(&store).await.unwrap() == stored.bytes);
     for (operation, error) in [
         ("put", store.put(&refused.key, refused.body()).await.unwrap_err()),
-        ("stage", store.stage(&refused.key).await.unwrap_err()),
+        ("create_temp_file", store.create_temp_file(&refused.key).await.unwrap_err()),
     ] {
         assert_eq!(error.kind(), StorageErrorKind::Rejected, "{operation}");
         let reason = std::error::Error::source(&error).and_then(|cause| cause.source()).unwrap().to_string();

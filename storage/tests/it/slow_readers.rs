@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use roadstead_storage::blob::{BlobStore as _, BlobStream, ITEM_MAX_BYTES};
+use roadstead_storage::memory_tier::TieredStore;
 use roadstead_storage::testing::sample::{Sample, collect};
-use roadstead_storage::tiered::TieredStore;
 use tempfile::TempDir;
 
 use crate::stores::{MIB, tier_at, tiered};

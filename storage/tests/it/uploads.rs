@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::time::Timestamp;
 use roadstead_storage::blob::{BlobStore as _, BodyStream, PutBody};
 use roadstead_storage::error::{Rejection, StorageError, StorageErrorKind};
 use roadstead_storage::object::{ObjectTier, Options};

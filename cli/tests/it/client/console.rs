@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::process::{Roadstead, TIMEOUT, command};
 use crate::world::World;
+use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
 /// A world with a running server and an admin token.
 pub(super) struct Console {

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::console::{CommandOutput, Console, run_with_input, said};
-use crate::process::command;
+use roadstead_testkit::command;
 
 /// The program that docker starts.
 const HELPER: &str = "docker-credential-roadstead";

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use roadstead_loadtest::registry::{Authority, Config, Tls, Upstream};
 
 use super::console::{Console, run_with_input, said};
-use crate::process::command;
 use crate::world::{REPOSITORY, TAG};
+use roadstead_testkit::command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_is_created_changed_and_deleted() {
@@ -262,7 +262,7 @@ async fn no_token_is_required_next_to_the_data_directory() {
     let upstream = world.upstream_arg();
     let args = ["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--upstream", &upstream];
     let serve = command(&world.path(""), &[&args[..], &crate::world::TO_LOOPBACK].concat());
-    let roadstead = crate::process::Roadstead::start(serve);
+    let roadstead = roadstead_testkit::Roadstead::start(serve);
     let said = said(command(&world.path(""), &["registry", "list", "--url", &roadstead.url]));
     assert_eq!(said.code, Some(0), "{said:?}");
 }

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 
 use super::console::{Console, said};
-use crate::process::command;
 use crate::world::World;
+use roadstead_testkit::command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_server_is_reported_with_a_hint() {

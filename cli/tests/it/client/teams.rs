@@ -7,8 +7,8 @@ use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Auth, Config, Credentials, Upstream};
 
 use super::console::{Console, said};
-use crate::process::Roadstead;
 use crate::world::{REPOSITORY, TAG, World};
+use roadstead_testkit::Roadstead;
 
 const PAGE: &str = include_str!("../../../../docs/operators/second-team.md");
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use super::world::KEY;
-use crate::process::{Roadstead, TIMEOUT, command};
+use roadstead_testkit::cluster::SECRET_KEY;
+use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
 const PAGE: &str = include_str!("../../../../docs/operators/cluster.md");
 
@@ -102,7 +102,7 @@ fn the_documented_commands_create_a_cluster() {
     }
     page.run(&["key"]);
     let key = std::fs::read_to_string(page.directory().join("secret-key")).unwrap();
-    assert_eq!(key.trim().len(), KEY.len());
+    assert_eq!(key.trim().len(), SECRET_KEY.len());
     let gateways: Vec<Roadstead> = page.start("gateways").into_iter().map(Roadstead::until_it_serves).collect();
 
     // A gateway opens its session with its first heartbeat, directly after it starts to serve.

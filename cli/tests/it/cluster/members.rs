@@ -3,8 +3,8 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::world::Cluster;
-use crate::process::{Roadstead, command, refused};
 use crate::world::TAG;
+use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_is_replaced() {

@@ -2,22 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
 use roadstead_loadtest::registry::Fault;
-use s3s::auth::SimpleAuth;
-use s3s::service::S3ServiceBuilder;
 use serde_json::Value;
-use tokio::net::TcpListener;
 
-use super::world::{Cluster, NodeProcess};
-use crate::process::{Roadstead, TIMEOUT, command, files};
+use super::world::Cluster;
 use crate::world::{TAG, TO_LOOPBACK, World};
+use roadstead_testkit::cluster::NodeProcess;
+use roadstead_testkit::{Roadstead, TIMEOUT, bucket, command, files};
 
 const ADMIN: &str = "rst_1111111111111111111111111111111111111111111111111111111111111111";
 /// Prometheus adds these labels, and renames those of a metric that have the same name.
@@ -131,29 +126,11 @@ fn assert_labels_exist(metrics: &Metrics) {
     }
 }
 
-/// Serves each directory in `directory` as a bucket.
-async fn start_s3(directory: &Path) -> SocketAddr {
-    let mut service = S3ServiceBuilder::new(s3s_fs::FileSystem::new(directory).unwrap());
-    service.set_auth(SimpleAuth::from_single("AKID", "secret"));
-    let service = service.build();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let service = service.clone();
-            tokio::spawn(async move {
-                let _ = auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
-            });
-        }
-    });
-    address
-}
-
 /// A gateway with a bucket, a storage budget and a second region, which some metrics need.
 async fn gateway(cluster: &Cluster, node: &NodeProcess) -> Command {
     let world = &cluster.world;
     fs::create_dir_all(world.path("s3/images")).unwrap();
-    let s3 = start_s3(&world.path("s3")).await;
+    let s3 = bucket::serve_with_keys("127.0.0.1:0", &world.path("s3"), "AKID", "secret").await;
     let settings = format!(
         "storage_budget = '10GB'
         storage.regions.far.s3 = {{ bucket = 'images', region = 'far' }}

@@ -1,10 +1,8 @@
 //! Refused commands and their error messages.
 
-use roadstead_proto::rpc::ProcessRole;
-
 use super::world::Cluster;
-use crate::process::{command, refused};
-use crate::tls::Authority;
+use roadstead_testkit::cluster::Authority;
+use roadstead_testkit::{command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_commands_require_an_admin_certificate() {
@@ -17,16 +15,16 @@ async fn cluster_commands_require_an_admin_certificate() {
     };
     // The certificate is checked before any node is called. A node's own certificate would be accepted by the server,
     // but the command refuses it too.
-    let (code, said) = status(&cluster.authority.issue(ProcessRole::Gateway, "gw-a"));
+    let (code, said) = status(&cluster.authority().issue("gateway", "gw-a"));
     assert_eq!(code, Some(64), "{said}");
     assert!(said.contains("gw-a.pem does not prove the role admin"), "{said}");
     let (code, said) = status(&[]);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("cannot show the cluster: ") && said.contains("if it uses TLS, set --cluster-ca"), "{said}");
-    let (code, said) = status(&Authority::new().issue(ProcessRole::Admin, "stranger"));
+    let (code, said) = status(&Authority::new().issue("admin", "stranger"));
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains(&node.address), "{said}");
-    let (code, said) = status(&cluster.authority.issue(ProcessRole::Admin, "admin")[..4]);
+    let (code, said) = status(&cluster.authority().issue("admin", "admin")[..4]);
     assert_eq!(code, Some(64), "{said}");
     assert!(said.contains("--cluster-key is missing"), "{said}");
     node.process.stop();
@@ -82,8 +80,8 @@ async fn the_commands_that_set_up_a_cluster_can_be_repeated() {
 fn invalid_settings_are_refused_without_side_effects() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let node = authority.issue(ProcessRole::Node, "node");
-    let gateway = authority.issue(ProcessRole::Gateway, "gw");
+    let node = authority.issue("node", "node");
+    let gateway = authority.issue("gateway", "gw");
     let mixed = [&node[..4], &gateway[4..]].concat();
     let own = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     for (words, part) in [

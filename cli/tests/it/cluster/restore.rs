@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use super::world::Cluster;
-use crate::process::{Roadstead, TIMEOUT, command, files};
 use crate::world::{REPOSITORY, TAG};
+use roadstead_testkit::{Roadstead, TIMEOUT, command, files};
 
 const ADMIN: &str = "rst_0123456789abcdef0123456789abcdef";
 

@@ -7,8 +7,8 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use super::world::Cluster;
-use crate::process::{Roadstead, TIMEOUT, command};
 use crate::world::{REPOSITORY, TAG};
+use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
 const ADMIN: &str = "rst_1111111111111111111111111111111111111111111111111111111111111111";
 
@@ -72,8 +72,8 @@ async fn a_token_that_is_revoked_at_one_gateway_is_refused_by_the_other() {
         println!("refused after {:?}", since.elapsed());
         quick += usize::from(since.elapsed() < Duration::from_secs(1));
     }
-    // A busy machine may take longer. `.ci/long` runs without other load.
-    assert!(std::env::var_os("ROADSTEAD_TRIALS_LONG").is_none() || quick > 2, "most take longer than a second");
+    // A busy machine may take longer. The long run has no other load.
+    assert!(std::env::var_os("ROADSTEAD_TEST_LONG").is_none() || quick > 2, "most take longer than a second");
     for process in [here, there, second.process, first.process] {
         process.stop();
     }

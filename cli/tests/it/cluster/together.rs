@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use roadstead_loadtest::registry::Fault;
 
 use super::world::Cluster;
-use crate::process::{Roadstead, command, refused};
 use crate::world::{REPOSITORY, TAG};
+use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_and_two_gateways_serve_one_image_downloaded_once() {

@@ -18,8 +18,8 @@ use tokio::sync::watch;
 use tonic::transport::server::TcpIncoming;
 
 use super::world::Cluster;
-use crate::process::{Roadstead, TIMEOUT, refused};
 use crate::world::{TAG, World};
+use roadstead_testkit::{Roadstead, TIMEOUT, refused};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
 const CLIENT_SPAN: u64 = 0x00f0_67aa_0ba9_02b7;

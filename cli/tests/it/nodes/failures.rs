@@ -3,26 +3,25 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use roadstead_gateway::meta::GrpcMeta;
-use roadstead_gateway::meta::configuration_watch::Snapshots;
-use roadstead_gateway::seal::Keyring;
+use roadstead_base::metadata::GrpcMeta;
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_base::secrets::encryption::Keyring;
 use roadstead_node::testing::cluster::address;
+use roadstead_proto::cache::entry::{EntryRef, TagKey};
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::domain::command::Command;
-use roadstead_proto::domain::entry::{EntryRef, TagKey, Touch};
-use roadstead_proto::domain::epoch::Revision;
-use roadstead_proto::domain::image::Reference;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::outcome::{Change, WatchEvent};
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::domain::registry::{RegistryId, UpstreamId};
-use roadstead_proto::domain::time::Timestamp;
-use roadstead_proto::meta::{MetaError, MetaStore, Watch};
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::{Change, Changed, WatchEvent};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 use tokio_util::sync::CancellationToken;
 
 use super::wire::ConnectionState;
 use super::world::Nodes;
-use crate::process::TIMEOUT;
+use roadstead_testkit::TIMEOUT;
 
 /// The tolerance for deadlines on a busy machine. Deadline and tolerance together stay below the 20 s that a call for
 /// the whole configuration may take.
@@ -178,13 +177,17 @@ async fn a_write_with_a_lost_answer_is_not_repeated() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
     purge(&client).await.unwrap();
-    let leader = nodes.leader().await;
-    nodes.wire.set(&address(leader), ConnectionState::NoAnswers);
-    let touch = Touch { entry: entry(), group: None, downloads: 1, downloaded_at: Timestamp(1) };
-    assert!(is_unavailable(&client.propose(Command::RecordUsage { region: None, touches: vec![touch] }).await));
+    let start = revision(&client, Consistency::Linearizable).await.unwrap();
+    nodes.wire.set(&address(nodes.leader().await), ConnectionState::NoAnswers);
+    assert!(is_unavailable(&purge(&client).await));
+
     let leader = nodes.cluster.node(nodes.leader().await).meta();
-    let usage = leader.usage(&entry(), Consistency::Linearizable).await.unwrap();
-    assert_eq!(usage.map(|usage| usage.downloads), Some(1), "it was made, and once");
+    let marker = EntryRef { repository: "marker".parse().unwrap(), ..entry() };
+    leader.propose(Command::PurgeEntry(marker.clone())).await.unwrap();
+    let mut watch = leader.watch(start).await.unwrap();
+    for expected in [entry(), marker] {
+        assert_eq!(next_change(&mut watch).await.unwrap().kind, Changed::Purged(expected), "it was made, and once");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use roadstead_gateway::meta::GrpcMeta;
-use roadstead_proto::meta::suite;
+use roadstead_base::metadata::GrpcMeta;
+use roadstead_state::conformance;
 
 use super::world::Nodes;
 
@@ -14,10 +14,10 @@ async fn client_of(size: u64) -> (Arc<GrpcMeta>, Nodes) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_one_node_passes_the_conformance_suite() {
-    suite::run_all(|| client_of(1)).await;
+    conformance::run_all(|| client_of(1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_three_nodes_passes_the_conformance_suite() {
-    suite::run_all(|| client_of(3)).await;
+    conformance::run_all(|| client_of(3)).await;
 }

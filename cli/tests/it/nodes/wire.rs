@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use roadstead_proto::rpc::{Connect, Connection};
+use roadstead_rpc::{Connect, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, copy, copy_bidirectional, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use roadstead_gateway::meta::GrpcMeta;
+use roadstead_base::metadata::GrpcMeta;
 use roadstead_node::testing::cluster::{Cluster, address};
 use roadstead_node::{Compaction, grpc};
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::rpc::Dialer;
+use roadstead_rpc::Dialer;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{Wire, WireConnector};
-use crate::process::TIMEOUT;
+use roadstead_testkit::TIMEOUT;
 
 /// A running group with all members in this process.
 pub(crate) struct Nodes {

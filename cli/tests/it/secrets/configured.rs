@@ -2,8 +2,8 @@
 
 use super::search::Search;
 use super::{PASSWORD, USER, guarded};
-use crate::process::{Roadstead, refused};
 use crate::world::{TAG, World};
+use roadstead_testkit::{Roadstead, refused};
 
 /// Writes a configuration file that gets the password from `source`.
 fn configured(world: &World, source: &str) -> String {

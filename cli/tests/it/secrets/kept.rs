@@ -2,16 +2,17 @@
 
 use std::path::Path;
 
-use roadstead_gateway::seal::{Keyring, Purpose};
+use roadstead_base::secrets::encryption::{Keyring, Purpose};
 use roadstead_node::{Components, Config, Node};
-use roadstead_proto::domain::query::Consistency;
-use roadstead_proto::meta::MetaStore as _;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::query::Consistency;
 
 use super::search::Search;
 use super::told::ApiSession;
 use super::{PASSWORD, USER, guarded};
-use crate::cluster::world::{Cluster, KEY};
-use crate::process::{Roadstead, TIMEOUT};
+use crate::cluster::world::Cluster;
+use roadstead_testkit::cluster::SECRET_KEY;
+use roadstead_testkit::{Roadstead, TIMEOUT};
 
 /// The signing keys of tokens, decrypted with the key of a key file, and a snapshot as raft takes it when the log is
 /// long.
@@ -87,5 +88,5 @@ async fn a_cluster_and_its_snapshots_store_no_readable_secrets() {
     search.files_below(&cluster.world.path(""));
     search.finds(USER, &["metadata.snapshot", "node-1/state.redb"]);
     search.finds("upstream.create", &["blobs/audit/"]);
-    search.finds_nothing_of(secrets.iter().map(String::as_str).chain([KEY, PASSWORD]));
+    search.finds_nothing_of(secrets.iter().map(String::as_str).chain([SECRET_KEY, PASSWORD]));
 }

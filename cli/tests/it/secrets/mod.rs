@@ -1,11 +1,4 @@
 //! Secrets work and do not leak.
-//!
-//! | file | what it holds |
-//! |---|---|
-//! | `search.rs` | searches files and output for all encodings of a secret |
-//! | `told.rs` | sends all kinds of secrets to a Roadstead and collects its answers |
-//! | `configured.rs` | passwords that the configuration file refers to |
-//! | `kept.rs` | what is stored of them: by one process, in a cluster, in snapshots |
 
 mod configured;
 mod kept;

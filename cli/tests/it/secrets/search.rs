@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use reqwest::Url;
 
-use crate::process::files;
+use roadstead_testkit::files;
 
 /// The searched texts, each with a name.
 #[derive(Default)]

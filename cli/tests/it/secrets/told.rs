@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use url::Url;
 
 use super::{PASSWORD, USER};
-use crate::process::Roadstead;
 use crate::world::{REPOSITORY, TAG, World};
+use roadstead_testkit::Roadstead;
 
 /// An address without a listener.
 const UNREACHABLE_URL: &str = "http://127.0.0.1:1";

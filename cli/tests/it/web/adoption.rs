@@ -5,8 +5,8 @@ use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_loadtest::registry::{Config, Upstream};
 
 use super::Visitor;
-use crate::process::TIMEOUT;
 use crate::world::{TAG, World};
+use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() {

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::{HeaderMap, StatusCode};
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
 use roadstead_loadtest::content::digest_of;
-use roadstead_proto::domain::digest::encode_hex;
+use roadstead_proto::image::digest::encode_hex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use url::form_urlencoded;

@@ -6,8 +6,8 @@ use reqwest::{Method, Response};
 
 use super::Visitor;
 use crate::cluster::world::Cluster;
-use crate::process::Roadstead;
 use crate::world::{TAG, World};
+use roadstead_testkit::{Roadstead, Signal};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -41,7 +41,7 @@ async fn a_pull_appears_on_the_open_page_and_a_reader_gets_only_its_count() {
     let events = read_until(&mut of_reader, "1 pull a minute.").await;
     assert!(!events.contains("<b>demo</b>:1"), "{events}");
 
-    roadstead.signal("TERM");
+    roadstead.signal(Signal::TERM);
     of_admin.bytes().await.expect("the stream ends when the gateway drains");
 }
 

@@ -1,4 +1,4 @@
-//! The web interface, as a browser without JavaScript uses it. `.ci/web` tests it in a real one.
+//! The web interface, as a browser without JavaScript uses it. `tests/e2e` tests it in a real one.
 
 mod adoption;
 mod images;
@@ -13,8 +13,8 @@ mod upstreams;
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
 use reqwest::{Client, Method, RequestBuilder};
 
-use crate::process::Roadstead;
 use crate::world::World;
+use roadstead_testkit::Roadstead;
 
 /// A browser with a session.
 struct Visitor {

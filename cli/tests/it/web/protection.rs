@@ -83,7 +83,8 @@ async fn markup_in_names_is_shown_as_text_under_a_strict_policy() {
     let admin = Visitor::admin(&world, &roadstead).await;
     assert_eq!(admin.send("/ui/registries/1/edit", &[("name", MARKUP), ("description", MARKUP)]).await.status, 303);
     let url = world.upstream.url();
-    let upstream = [("name", MARKUP), ("url", &url), ("validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+    let upstream =
+        [("name", MARKUP), ("url", &url), ("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
     assert_eq!(admin.send("/ui/upstreams/1", &upstream).await.status, 303);
 
     for page in PAGES {
@@ -120,7 +121,7 @@ async fn a_stored_password_is_not_sent_to_a_changed_address() {
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let send = async |url: &str, password: &str, action: &str| {
-        let times = [("validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
         let fields = [("name", "local"), ("url", url), ("username", "me"), ("password", password), ("action", action)];
         admin.send("/ui/upstreams/1", &[&fields[..], &times[..]].concat()).await
     };

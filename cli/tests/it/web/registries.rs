@@ -4,8 +4,8 @@ use reqwest::header::SET_COOKIE;
 use tokio::task::JoinSet;
 
 use super::Visitor;
-use crate::process::{TIMEOUT, command};
 use crate::world::{TAG, World};
+use roadstead_testkit::{TIMEOUT, command};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_whose_test_fails_is_added_only_on_request() {
@@ -13,7 +13,7 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let add = async |action| {
-        let times = [("validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
         let fields = [("name", "down"), ("url", "http://127.0.0.1:9"), ("action", action), times[0], times[1]];
         admin.send("/ui/registries/1/add", &fields).await
     };

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 
 use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer, UNANSWERED_CODE};
 use super::{Page, Visitor};
-use crate::process::Roadstead;
 use crate::world::World;
+use roadstead_testkit::Roadstead;
 
 /// A page that needs a session and no data.
 const PAGE: &str = "/ui/keys";

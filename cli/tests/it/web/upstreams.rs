@@ -3,8 +3,8 @@
 use roadstead_loadtest::registry::{Auth, Credentials, Fault, TokenAuth};
 
 use super::Visitor;
-use crate::process::TIMEOUT;
 use crate::world::{TAG, World};
+use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
@@ -70,7 +70,7 @@ async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typ
     }));
     let url = world.upstream.url();
     let save = async |token_host: &str, password: &str| {
-        let times = [("validity_seconds", "60"), ("stale_if_error_seconds", "60"), ("action", "save")];
+        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60"), ("action", "save")];
         let fields =
             [("name", "local"), ("url", &url), ("username", "me"), ("password", password), ("token_host", token_host)];
         admin.send("/ui/upstreams/1", &[&fields[..], &times[..]].concat()).await

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import os
 import ssl
-from typing import Any, Mapping, Optional
+from typing import Any, Mapping, Optional, Union
 
 from . import connection
-from .additions import Additions
-from .state import State
-from .transport import Query, Transport
+from .transport import Query, Transport, segment
+from .v1 import Endpoint
 from .virtual import VirtualRegistries
 
 
-class VirtualRegistryClient(VirtualRegistries, Additions, State):
+class VirtualRegistryClient(VirtualRegistries):
     """A client of one server.
 
     The defaults of `base_url` and `token` are the environment variables `ROADSTEAD_URL` and `ROADSTEAD_TOKEN`. If
@@ -40,6 +39,10 @@ class VirtualRegistryClient(VirtualRegistries, Additions, State):
 
     def __repr__(self) -> str:
         return f"VirtualRegistryClient({self.base_url!r})"
+
+    def v1(self, *segments: Union[int, str]) -> Endpoint:
+        """A path below `/api/v1`: `v1("upstreams", 3, "rules")` is `/api/v1/upstreams/3/rules`. Each segment is encoded."""
+        return Endpoint(self._transport, "/api/v1/" + "/".join(map(segment, segments)))
 
     def request(
         self, method: str, path: str, *, query: Optional[Query] = None, body: Optional[Mapping[str, Any]] = None

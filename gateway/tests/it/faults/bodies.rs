@@ -1,9 +1,9 @@
-//! Bodies that are interrupted, wrong or stalled. These tests cover the fill protocol.
+//! Bodies that are interrupted, wrong or stalled. These tests cover the download protocol.
 
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{self, Effect, Fault, Kind, Redirect};
 
-use crate::world::{World, blob, manifest, read};
+use crate::support::world::{World, blob, manifest, read};
 
 #[tokio::test]
 async fn a_corrupt_body_never_ends_cleanly_and_is_not_stored() {

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use reqwest::{Method, StatusCode};
-use roadstead_gateway::config::Timeouts;
+use roadstead_base::config::Timeouts;
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Effect, Fault, Kind};
 
 use super::play::DocumentedFault;
-use crate::world::{World, blob, eventually, read};
+use crate::support::world::{World, blob, eventually, read};
 
 const SIZE: u64 = 9_000_000;
 
@@ -213,7 +213,7 @@ async fn the_only_client_disconnects_with_full_disks() {
     drop(leaving);
     world.upstream().release();
     eventually("the download is given up", async || {
-        world.metrics().await.contains("roadstead_fills_total{outcome=\"spool\"")
+        world.metrics().await.contains("roadstead_downloads_total{outcome=\"spool\"")
     })
     .await;
     ends_with(world, &layer, 1, false).await;

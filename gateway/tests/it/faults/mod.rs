@@ -1,12 +1,5 @@
 //! The table of faults, with the answer to the client, the stored content and the upstream requests for each. Each
 //! entry is a test. `docs/developers/faults.md` is generated from the entries, so that tests and documentation match.
-//!
-//! | file | what |
-//! |---|---|
-//! | `play` | an entry as data, and the code that runs it |
-//! | `blobs` `manifests` `tokens` | faults of the upstream |
-//! | `storage` `clients` | faults of the storage, and effects of clients |
-//! | `bodies` | tests that are too complex for an entry |
 
 mod blobs;
 mod bodies;

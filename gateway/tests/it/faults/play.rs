@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
-use roadstead_gateway::config::Timeouts;
+use roadstead_base::config::Timeouts;
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{self, Fault, Kind};
 
-use crate::world::{StoreKind, World, blob, eventually, manifest, read};
+use crate::support::world::{StoreKind, World, blob, eventually, manifest, read};
 
 /// An entry as text for the documentation.
 pub(crate) struct DocumentedFault {
@@ -313,7 +313,7 @@ impl Case {
 async fn wait_until_idle(world: &World) {
     eventually("all downloads have ended", async || {
         let metrics = world.metrics().await;
-        ["roadstead_fills_running", "roadstead_unrecorded"].iter().all(|gauge| {
+        ["roadstead_downloads_running", "roadstead_unrecorded"].iter().all(|gauge| {
             let value = metrics.lines().find(|line| line.starts_with(gauge));
             value.is_none_or(|line| line.ends_with(" 0"))
         })

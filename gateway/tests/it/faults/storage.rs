@@ -6,7 +6,7 @@ use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 
 use super::lines;
 use super::play::{Case, Pull, case};
-use crate::world::StoreKind;
+use crate::support::world::StoreKind;
 
 /// The disk fails at this point, and the layer is not stored.
 fn failing(fault: &'static str, writes: WriteFailure) -> Case {

@@ -4,9 +4,13 @@ use askama::Template;
 use axum::Router;
 use axum::routing::get;
 use http::StatusCode;
-use roadstead_gateway::api::{ChangeLine, PullLine, Record, RecordBody, RuleChanges, Time, Traffic};
+use roadstead_api::client::Page;
+use roadstead_api::{
+    ChangeLine, PullLine, Record, RecordBody, RuleChanges, Time, TrafficFilter, TrafficQuery, TrafficStep, UsageFormat,
+    UsageQuery, v1,
+};
+use serde_json::json;
 
-use crate::api::Paged;
 use crate::components::{Form, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -14,7 +18,7 @@ use crate::format::{self, DAY, counted};
 use crate::visit::Visit;
 
 /// Records that are read for one page. Those of delivered layers are not shown.
-const RECORDS: u32 = 100;
+const RECORDS: usize = 100;
 const SPANS: &[(&str, &str)] = &[("1", "24 hours"), ("7", "7 days"), ("30", "30 days"), ("400", "400 days")];
 
 pub fn routes() -> Router {
@@ -36,7 +40,7 @@ struct AuditPage<'a> {
 struct Row {
     at: Time,
     who: String,
-    /// Such as "pulled" or "changed upstream".
+    /// Such as "checked" or "changed upstream".
     verb: String,
     image: Option<ImageName>,
     /// The name of what was changed, and its page.
@@ -61,12 +65,17 @@ async fn show(visit: Visit) -> Result {
         ["image", "principal", "days"].iter().fold(Fields::default(), |kept, name| kept.with(name, query.text(name)));
     let shown = kept.clone().with("kind", query.text("kind")).with("failed", query.text("failed"));
 
-    let search = ["image", "principal", "kind", "to", "page"]
-        .iter()
-        .fold(Fields::default(), |all, name| all.with(name, query.text(name)));
-    let target = search.with("from", visit.clock.before(days * DAY)).with("per_page", RECORDS).link("/api/v1/audit");
-    // Every error contains the empty text.
-    let records = visit.api.page::<Record>(&(target + if query.has("failed") { "&error=" } else { "" })).await;
+    let search = json!({
+        "image": query.optional("image"),
+        "principal": query.optional("principal"),
+        "kind": query.optional("kind"),
+        "from": visit.clock.before(days * DAY),
+        "to": query.optional("to"),
+        // Every error contains the empty text.
+        "error": query.has("failed").then_some(""),
+    });
+    let page = query.parsed("page").unwrap_or(1);
+    let records = visit.api.page(v1::LIST_AUDIT_RECORDS.unchecked_fields(search).page(page, RECORDS)).await;
     let older = records.as_ref().ok().and_then(|records| older(&visit, records, shown.clone()));
     let (form, rows) = match records {
         Err(error) if error.status == StatusCode::BAD_REQUEST => (Form::refused(&shown, error)?, Ok(Vec::new())),
@@ -84,12 +93,13 @@ async fn show(visit: Visit) -> Result {
 }
 
 async fn download(visit: Visit) -> Result {
-    visit.download("/api/v1/usage?format=csv", "usage.csv").await
+    let query = UsageQuery { format: Some(UsageFormat::Csv), ..UsageQuery::default() };
+    visit.download(v1::LIST_USAGE.fields(&query), "usage.csv").await
 }
 
 async fn headline(visit: &Visit) -> String {
-    let query = Fields::default().with("step", "total").with("from", Time::from(visit.clock.midnight(visit.clock.now)));
-    let today = visit.api.get::<Traffic>(&query.link("/api/v1/traffic")).await;
+    let since_midnight = TrafficFilter::since(visit.clock.midnight(visit.clock.now).into());
+    let today = visit.api.call(v1::SHOW_TRAFFIC.fields(&TrafficQuery::new(since_midnight, TrafficStep::Total))).await;
     match today
         .ok()
         .and_then(|mut traffic| traffic.periods.pop())
@@ -104,8 +114,8 @@ async fn headline(visit: &Visit) -> String {
 }
 
 /// Pages count from a fixed end, so that new records do not shift them.
-fn older(visit: &Visit, records: &Paged<Record>, filter: Fields) -> Option<String> {
-    let filter = match records.number("x-next-page") {
+fn older(visit: &Visit, records: &Page<Record>, filter: Fields) -> Option<String> {
+    let filter = match records.next() {
         Some(page) => {
             let end = visit.query.optional("to").unwrap_or_else(|| Time::from(visit.clock.now).to_string());
             filter.with("to", end).with("page", page)
@@ -152,7 +162,7 @@ impl Row {
                     } else if method == "HEAD" {
                         "checked"
                     } else {
-                        "pulled"
+                        "got the manifest of"
                     },
                     format!("{}{separator}{}", pull.image, pull.reference),
                 )

@@ -4,11 +4,10 @@ use askama::Template;
 use axum::Router;
 use axum::response::{Html, IntoResponse as _, Redirect};
 use axum::routing::get;
-use roadstead_gateway::api::{FullRegistry, FullUpstream, Image};
-use roadstead_proto::domain::clues::is_request_id;
-use roadstead_proto::domain::image_reference::ImageReference;
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::upstream::UpstreamSettings;
+use roadstead_api::{FullRegistry, FullUpstream, Image, ImageQuery, v1};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::records::story::search_terms::is_request_id;
 
 use super::images::{self, with_reference};
 use super::why;
@@ -17,48 +16,16 @@ use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::count;
 use crate::layout::MENU;
+use crate::search_text::SearchText;
 use crate::visit::Visit;
 
 /// Most hits of one kind.
 const HITS_MAX: usize = 6;
-/// Pages show this many digits of a digest or a request ID.
-const SHORT_ID: usize = 12;
 /// Pages that the menu does not have.
 const OTHER_PAGES: [(&str, &str); 2] = [("Why did my pull fail?", "/ui/why"), ("Keys", "/ui/keys")];
 
 pub fn routes() -> Router {
     Router::new().route("/ui/search", get(show).post(show))
-}
-
-/// What the text of a search is.
-#[derive(Debug, PartialEq, Eq)]
-pub enum SearchText<'a> {
-    /// A part of a name, or a request ID that a client chose.
-    Word(&'a str),
-    /// A digest, the beginning of one, or a request ID.
-    Digest(&'a str),
-    /// A pull command, or a name with a host, a tag or a digest.
-    Image(ImageReference),
-    /// A name with spaces, or what a client printed.
-    Prose(&'a str),
-}
-
-impl<'a> SearchText<'a> {
-    pub fn parse(text: &'a str) -> Self {
-        let hex = text.strip_prefix("sha256:").or_else(|| text.strip_prefix("sha512:")).unwrap_or(text);
-        let is_long_enough = hex.len() >= SHORT_ID || hex.len() < text.len();
-        if is_long_enough && hex.len() <= 128 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Self::Digest(text);
-        }
-        let has_spaces = text.contains(char::is_whitespace);
-        let lower = text.to_lowercase();
-        let is_error = lower.split_whitespace().any(|word| ["error", "failed"].contains(&word.trim_matches(':')));
-        match text.parse::<ImageReference>() {
-            Ok(image) if image.repository.as_str() != text && !is_error => Self::Image(image),
-            _ if has_spaces || text.len() > limits::REPOSITORY_NAME_MAX => Self::Prose(text),
-            _ => Self::Word(text),
-        }
-    }
 }
 
 struct Hit {
@@ -130,8 +97,8 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
         SearchText::Image(image) => vec![by_reference(visit, &image).await?],
         SearchText::Prose(text) => by_name(visit, text).await?,
         SearchText::Digest(start) => {
-            let cached =
-                images::find(visit, Fields::default().with("digest", start).with("per_page", HITS_MAX)).await?;
+            let query = ImageQuery { digest: Some(start.to_string()), ..ImageQuery::default() };
+            let cached = visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, HITS_MAX)).await?;
             cached.images.iter().map(|image| Hit::cached(image, image.digest.as_deref())).collect()
         }
     };
@@ -145,7 +112,8 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
 }
 
 async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
-    let cached = images::find(visit, Fields::default().with("search", word).with("per_page", HITS_MAX)).await?;
+    let query = ImageQuery { search: Some(word.to_owned()), ..ImageQuery::default() };
+    let cached = visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, HITS_MAX)).await?;
     let mut found = by_name(visit, word).await?;
     found.extend(cached.images.iter().map(|image| Hit::cached(image, None)));
     if cached.matching.all > cached.images.len() as u64 {
@@ -202,7 +170,7 @@ async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
     let has_hub = settings.iter().any(UpstreamSettings::is_docker_hub);
     let meanings = image.repositories(&settings.iter().collect::<Vec<_>>(), has_hub);
     for repository in &meanings {
-        let cached = images::find(visit, Fields::default().with("image", repository).with("per_page", 1)).await?;
+        let cached = images::named(visit, repository.as_str(), 1).await?;
         if let Some(cached) = cached.images.first() {
             return Ok(Hit::cached(cached, reference.as_deref()));
         }
@@ -213,27 +181,4 @@ async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
     let registry = upstreams.iter().filter(serves_host).find_map(|upstream| upstream.registry_upstreams.first());
     let repository = meanings.first().unwrap_or(&image.repository);
     Ok(Hit::image(&name(repository.as_str()), registry.map(|link| link.registry_id), "not cached"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_text_is_recognised_by_its_form() {
-        let image = |name: &str| SearchText::Image(name.parse().unwrap());
-        for text in ["", "library/python", "Audit", "ci-4711", "cafe", "python:"] {
-            assert_eq!(SearchText::parse(text), SearchText::Word(text));
-        }
-        for text in ["9a1f4c7e02bd", "sha256:9a1f"] {
-            assert_eq!(SearchText::parse(text), SearchText::Digest(text));
-        }
-        for text in ["audit log", "Error: failed to pull python:3", "manifest unknown (request 00c1f2)"] {
-            assert_eq!(SearchText::parse(text), SearchText::Prose(text));
-        }
-        for (text, name) in [("python:3", "python:3"), ("docker pull python", "python"), ("quay.io/a/b", "quay.io/a/b")]
-        {
-            assert_eq!(SearchText::parse(text), image(name));
-        }
-    }
 }

@@ -1,10 +1,11 @@
 //! The state of an upstream now and in the last 24 hours, and the table of such states.
 
 use askama::Template;
-use roadstead_gateway::api::{FullUpstream, PullLimit, Traffic, TrafficPeriod};
+use roadstead_api::{
+    FullUpstream, PullLimit, TrafficFilter, TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficStep, v1,
+};
 
 use crate::components::{Bar, Sign, State, Strip};
-use crate::fields::Fields;
 use crate::format::{self, DAY, LocalClock, count, counted, timestamp};
 use crate::visit::Visit;
 
@@ -23,9 +24,9 @@ pub struct UpstreamHealth {
 impl UpstreamHealth {
     /// Without statistics, the states are still known.
     pub async fn of(visit: &Visit, upstreams: Vec<FullUpstream>) -> Vec<Self> {
-        let query = Fields::default().with("step", "half_hour").with("group_by", "upstream");
-        let traffic =
-            visit.api.get::<Traffic>(&query.with("from", visit.clock.before(DAY)).link("/api/v1/traffic")).await;
+        let query = TrafficQuery::new(TrafficFilter::since(visit.clock.before(DAY)), TrafficStep::HalfHour);
+        let query = TrafficQuery { group_by: Some(TrafficGrouping::Upstream), ..query };
+        let traffic = visit.api.call(v1::SHOW_TRAFFIC.fields(&query)).await;
         let periods = traffic.map(|traffic| traffic.periods).unwrap_or_default();
         upstreams.into_iter().map(|upstream| Self::new(upstream, &periods, visit.clock)).collect()
     }

@@ -4,8 +4,9 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
-use roadstead_gateway::api::{Cause, CauseCount, Step, Story, Time, Traffic, Why};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_api::{Cause, CauseCount, Step, Story, Time, TrafficFilter, TrafficQuery, TrafficStep, Why, v1};
+use roadstead_proto::time::Timestamp;
+use serde_json::json;
 
 use crate::components::{Chart, Form, ImageName, Prose, Series, Sign};
 use crate::error::Result;
@@ -55,7 +56,8 @@ async fn by_request(visit: Visit, Path(request): Path<String>) -> Result {
 pub async fn explain(visit: &Visit, text: &str) -> Result {
     let text: String = text.chars().skip(text.chars().count().saturating_sub(TEXT_CHARACTERS_MAX)).collect();
     let query = Fields::default().with("text", &text).with("cause", visit.query.text("cause"));
-    let (why, form) = match visit.api.get::<Why>(&query.link("/api/v1/why")).await {
+    let fields = json!({ "text": query.optional("text"), "cause": query.optional("cause") });
+    let (why, form) = match visit.api.call(v1::WHY.unchecked_fields(fields)).await {
         Ok(why) => (Some(why), Form::new(query.clone())),
         Err(error) if error.status.is_server_error() => return Err(error),
         Err(error) => (None, Form::refused(&query, error)?),
@@ -126,15 +128,15 @@ impl<'a> WhyPage<'a> {
     }
 }
 
-/// The failed requests to the registry of a story. The traffic tells no causes apart, except for rules.
+/// The failed requests to the registry of a story. The statistics count failures without their cause, except for refusals by rules.
 async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
     // Such requests end before the traffic is counted.
     let registry = story.registry_id.filter(|_| !matches!(story.cause, Cause::SignIn | Cause::InvalidRequest))?;
     let first = (visit.clock.now.0 / HALF_HOUR_MS + 1).saturating_sub(CHART_HALF_HOURS);
     let starts: Vec<_> = (first..first + CHART_HALF_HOURS).map(|index| Timestamp(index * HALF_HOUR_MS)).collect();
-    let query = Fields::default().with("step", "half_hour").with("registry_id", registry);
-    let target = query.with("from", Time::from(*starts.first()?)).link("/api/v1/traffic");
-    let periods = visit.api.get::<Traffic>(&target).await.ok()?.periods;
+    let filter = TrafficFilter { registry_id: Some(registry), ..TrafficFilter::since(Time::from(*starts.first()?)) };
+    let query = TrafficQuery::new(filter, TrafficStep::HalfHour);
+    let periods = visit.api.call(v1::SHOW_TRAFFIC.fields(&query)).await.ok()?.periods;
     let is_rule = story.cause == Cause::Rule;
     let failures = starts.into_iter().map(|start| {
         let period = periods.iter().find(|period| format::timestamp(&period.start) == start);

@@ -11,9 +11,9 @@ use axum::{Extension, Router};
 use http::{HeaderMap, Method, StatusCode};
 use ring::digest::{SHA256, digest};
 use roadstead_gateway::Backend;
-use roadstead_proto::domain::digest::encode_hex;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::digest::encode_hex;
+use roadstead_proto::time::Timestamp;
 
 use crate::api::Api;
 use crate::browser::Browser;

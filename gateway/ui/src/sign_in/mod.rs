@@ -1,10 +1,8 @@
 //! The pages that begin and end a session.
 //!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `mod.rs` | the sign-in page, sign-in by token, and sign-out |
-//! | `provider` | sign-in by OpenID Connect, and what a visitor reads when it fails |
-//! | `link` | the link of the first start, which signs the operator in once |
+//! A session is an encrypted cookie. It holds the visitor's token, or after OpenID Connect a JWT with an audience of its own. Every
+//! gateway can read it, and a sign-in writes no metadata. Each request checks the token or the claim rule again, so revoking it ends
+//! the session. A sign-out is a row in the metadata that each request looks up.
 
 mod link;
 mod provider;
@@ -17,9 +15,9 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use http::header::SET_COOKIE;
 use http::{HeaderValue, StatusCode};
+use roadstead_api::v1;
 use roadstead_gateway::Backend;
-use roadstead_gateway::api::Caller;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_proto::configuration::secret::Secret;
 
 pub use self::link::SignInLink;
 use crate::api::Api;
@@ -93,13 +91,13 @@ async fn with_token(
 /// Begins a session, in whichever way the visitor got the token. Its cookie is always a new one, so a cookie that was planted
 /// before gains nothing.
 async fn enter(backend: &Backend, browser: &Browser, api: Api, token: &Secret, next: &str) -> Result {
-    let api = api.with_token(token);
-    let caller: Caller = api.get("/api/v1/whoami").await?;
+    let api = api.transport.with_token(token);
+    let caller = api.call(v1::WHOAMI).await?;
     if caller.kind == "job" {
         return Err(PageError::new(StatusCode::FORBIDDEN, OF_A_JOB));
     }
     let cookie = session_cookie(backend, browser, caller.token_id, token)?;
-    backend.sessions.signed_in(&caller, api.origin().1).await;
+    backend.sessions.signed_in(&caller, api.transport.origin().1).await;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(local_target(next))).into_response())
 }
 
@@ -121,7 +119,11 @@ async fn sign_out(
 ) -> Result {
     let cookie = [(SET_COOKIE, SESSION.delete(&browser))];
     if let Some(Extension(visit)) = visit
-        && backend.sessions.sign_out(&visit.caller, visit.session_ends_at, visit.api.origin().1).await.is_err()
+        && backend
+            .sessions
+            .sign_out(&visit.caller, visit.session_ends_at, visit.api.transport.origin().1)
+            .await
+            .is_err()
     {
         let error = PageError::new(StatusCode::SERVICE_UNAVAILABLE, NOT_SIGNED_OUT);
         return Ok((error.status, cookie, layout::render(&browser, None, error.title(), &error)?).into_response());

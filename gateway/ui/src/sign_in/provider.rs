@@ -8,8 +8,9 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use http::StatusCode;
 use http::header::SET_COOKIE;
-use roadstead_gateway::{Attempt, Backend, SignInError};
-use roadstead_proto::domain::secret::Secret;
+use roadstead_access::identity_providers::code_flow::{Attempt, SignInError};
+use roadstead_gateway::Backend;
+use roadstead_proto::configuration::secret::Secret;
 
 use crate::api::Api;
 use crate::browser::Browser;
@@ -144,7 +145,7 @@ async fn finish(
         let words = query.optional("error_description").or_else(|| query.optional("error")).unwrap_or_default();
         failed(&browser, Failure::Denied(words.chars().take(QUOTED_CHARACTERS_MAX).collect()), &next)?
     } else {
-        let (client, request) = api.origin();
+        let (client, request) = api.transport.origin();
         match provider.finish(&attempt, code, client, request).await {
             Ok(token) => super::enter(&backend, &browser, api, &token, &next).await?,
             Err(error) => failed(&browser, Failure::SignIn(error), &next)?,

@@ -1,12 +1,4 @@
 //! The results of a test. These types are the JSON report.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `results.rs` | sums samples up, for each load and server |
-//! | `verdict.rs` | thresholds, the headline, and when the driver was the limit; pure |
-//! | `tables.rs` | the tables, for the terminal and the page |
-//! | `chart.rs` | percentiles over time as SVG |
-//! | `format.rs` | numbers with their units |
 
 mod chart;
 pub(super) mod format;

@@ -10,42 +10,38 @@ use proptest::prelude::*;
 
 use self::strategies::*;
 use super::*;
-use crate::domain::cleanup::{CleanupPolicy, CleanupRun};
-use crate::domain::command::{Command, Proposal, PutToken};
-use crate::domain::configuration::{Configuration, ConfigurationQuota};
-use crate::domain::daily::{Day, UseCounts};
-use crate::domain::digest::Digest;
-use crate::domain::entry::{Absence, BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagEntry};
-use crate::domain::entry::{TagKey, Usage};
-use crate::domain::epoch::{Epoch, FencingToken, Revision};
-use crate::domain::fleet::{Fleet, FleetMember, Registration};
-use crate::domain::identity::{ClaimRule, GitLabInstance, IdentityProvider};
-use crate::domain::image::Reference;
-use crate::domain::lease::{GatewayId, LeaseKey, SessionId};
-use crate::domain::object::{
+use crate::cache::cleanup_preview::{Preview, PreviewQuery, PreviewedImage};
+use crate::cache::entry::{Absence, BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagEntry, TagKey, Usage};
+use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
+use crate::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, Retired, RetiredObject, StorageQuery, StorageView, StoreUsage,
     StoredObject,
 };
-use crate::domain::outcome::{Change, Changed, Outcome, WatchEvent};
-use crate::domain::preview::{Preview, PreviewQuery, PreviewedImage};
-use crate::domain::principal::{SigningKey, Token};
-use crate::domain::query::{
-    Consistency, ContentView, EntryCounts, EntryPage, EntryQuery, Grouping, Query, QueryResponse, TagView, TokenView,
-    UpstreamContent, UsagePage, UsageQuery, UsageRow,
-};
-use crate::domain::refusal::Refusal;
-use crate::domain::registry::{
+use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
+use crate::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use crate::configuration::registry::{
     ClaimRuleId, Group, GroupId, IdentityProviderId, Link, LinkId, Registry, RegistryId, SigningKeyId, TokenId,
     UpstreamId,
 };
-use crate::domain::row::{
-    Children, Cleanup, Counters, DayRows, EntryCount, Indexed, Indexing, LastNeeded, LastUse, Lease, ObjectIndexing,
-    Purge, Session,
+use crate::configuration::secret::SealedSecret;
+use crate::configuration::token::{SigningKey, Token};
+use crate::configuration::upstream::{Credentials, Upstream, UpstreamSettings};
+use crate::configuration::{Configuration, ConfigurationQuota};
+use crate::epoch::{Epoch, FencingToken, Revision};
+use crate::image::digest::Digest;
+use crate::image::name::Reference;
+use crate::metadata::command::{Command, Proposal, PutToken};
+use crate::metadata::fleet::{Fleet, FleetMember, Registration};
+use crate::metadata::outcome::{Change, Changed, Outcome, WatchEvent};
+use crate::metadata::query::{
+    Consistency, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TagView, TokenView,
+    UpstreamContent,
 };
-use crate::domain::secret::SealedSecret;
-use crate::domain::time::Timestamp;
-use crate::domain::upstream::Credentials;
-use crate::domain::upstream::{Upstream, UpstreamSettings};
+use crate::metadata::refusal::Refusal;
+use crate::metadata::row::{
+    Children, Cleanup, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session,
+};
+use crate::time::Timestamp;
 
 #[track_caller]
 fn assert_round_trip<R: Record + PartialEq + std::fmt::Debug>(value: &R) {
@@ -88,7 +84,7 @@ fn no_decoding_panics(bytes: &[u8]) {
     decode_does_not_panic::<LastUse>(bytes);
     decode_does_not_panic::<CleanupPolicy>(bytes);
     decode_does_not_panic::<Children>(bytes);
-    decode_does_not_panic::<LastNeeded>(bytes);
+    decode_does_not_panic::<EntryUse>(bytes);
     decode_does_not_panic::<Cleanup>(bytes);
     decode_does_not_panic::<IdentityProvider>(bytes);
     decode_does_not_panic::<ClaimRule>(bytes);
@@ -98,12 +94,8 @@ fn no_decoding_panics(bytes: &[u8]) {
     decode_does_not_panic::<TokenView>(bytes);
     decode_does_not_panic::<Indexed>(bytes);
     decode_does_not_panic::<EntryCount>(bytes);
-    decode_does_not_panic::<Indexing>(bytes);
     decode_does_not_panic::<EntryPage>(bytes);
     decode_does_not_panic::<EntryCounts>(bytes);
-    decode_does_not_panic::<UseCounts>(bytes);
-    decode_does_not_panic::<DayRows>(bytes);
-    decode_does_not_panic::<UsagePage>(bytes);
     decode_does_not_panic::<Session>(bytes);
     decode_does_not_panic::<Lease>(bytes);
     decode_does_not_panic::<Proposal>(bytes);
@@ -120,7 +112,7 @@ fn no_decoding_panics(bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn commands_survive_a_round_trip(at in time(), command in command(), quota in option::of(any::<(u64, u64, Option<bool>)>())) {
+    fn commands_survive_a_round_trip(at in time(), command in command(), quota in option::of(any::<(u64, u64, bool)>())) {
         let command = match quota {
             Some((per_group, total, open_shared_upstreams)) => {
                 let quota = ConfigurationQuota { per_group, total };
@@ -213,7 +205,7 @@ proptest! {
         numbers in any::<(u64, u64, bool)>(),
         (name, region) in (".{0,9}", region()),
     ) {
-        let (a, b, delivered) = numbers;
+        let (a, b, fetched) = numbers;
         assert_round_trip(&outcome);
         assert_round_trip(&key);
         assert_round_trip(&KeepAlive { session: SessionId(a), report: report.clone() });
@@ -228,13 +220,13 @@ proptest! {
             let registry = RegistryId(a);
             queries.push(Query::Tag(TagKey { registry, repository: repository.clone(), tag: tag.clone() }));
             queries.push(Query::IsSignedOut { owner: repository.to_string(), ends_at: Timestamp(upstream.0) });
-            queries.push(Query::DeliveredFrom { upstream, repository: repository.clone() });
+            queries.push(Query::FetchedFrom { upstream, repository: repository.clone() });
             queries.push(Query::TagEntry { upstream, repository, tag });
         }
         for (query, consistency) in queries.into_iter().zip([Consistency::Local, Consistency::Linearizable].into_iter().cycle()) {
             assert_round_trip(&ReadRequest { query, consistency });
         }
-        let upstreams = vec![UpstreamContent { upstream: UpstreamId(b), access, descriptor, may_share: delivered }];
+        let upstreams = vec![UpstreamContent { upstream: UpstreamId(b), access, descriptor, may_share: fetched }];
         assert_round_trip(&ContentView { revision: Revision(a), location, upstreams, elsewhere });
         let registration = Registration { gateway: GatewayId(name.clone()), region, address: name.clone(), version: name };
         let circuits = report.circuits.clone();
@@ -242,11 +234,11 @@ proptest! {
             session: SessionId(a),
             registration,
             opened_at: Timestamp(b),
-            report: delivered.then_some(report),
+            report: fetched.then_some(report),
             last_report_ago: Duration::from_millis(a),
         };
-        let wrong_clocks = vec![crate::domain::time::WrongClock { owner: "node 2".to_owned(), ahead_ms: -7 }];
-        assert_round_trip(&Fleet { gateways: vec![member], circuits, time: Some(Timestamp(5)), wrong_clocks, has_future_times: true });
+        let wrong_clocks = vec![crate::time::WrongClock { owner: "node 2".to_owned(), compared_with: "node 1".to_owned(), ahead_ms: -7 }];
+        assert_round_trip(&Fleet { gateways: vec![member], circuits, wrong_clocks });
     }
 
     #[test]
@@ -274,7 +266,7 @@ proptest! {
         let upstream = UpstreamId(b);
         let keep = maybe.map(|at| Duration::from_secs(at.0));
         assert_round_trip(&Cleanup { run: token, progress_at: updated_at, upstream, after, deleted_entries, deleted_bytes, keep });
-        assert_round_trip(&LastNeeded { at: created_at, groups: [GroupId(created_at.0)].into() });
+        assert_round_trip(&EntryUse { at: created_at, groups: [GroupId(created_at.0)].into() });
         assert_round_trip(&Children(vec![Digest::Sha256(public), Digest::sha256(&public)]));
         let policy = CleanupPolicy {
             group: GroupId(b),
@@ -309,16 +301,12 @@ proptest! {
         (search, total) in (option::of(".{0,9}"), option::of(any::<u64>())),
         (upstream, page, per_page) in any::<(u64, u64, usize)>(),
         (has_next, is_cut) in any::<(bool, bool)>(),
-        (kind, after) in (kind(), option::of(any::<Vec<u8>>())),
+        kind in kind(),
     ) {
-        assert_round_trip(&Indexed { kind, descriptors: 7, guest: Some(GroupId(page)) });
-        assert_round_trip(&EntryCount { epoch: Epoch(upstream), entries: page, descriptors: upstream, guests: [(GroupId(page), upstream)].into() });
-        assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page, guests: [].into() })]));
+        assert_round_trip(&Indexed { kind, descriptors: 7, other_group: Some(GroupId(page)) });
+        assert_round_trip(&EntryCount { epoch: Epoch(upstream), entries: page, descriptors: upstream, other_groups: [(GroupId(page), upstream)].into() });
+        assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page, other_groups: [].into() })]));
         assert_query_round_trip(Query::EntryCounts);
-        assert_round_trip(&ObjectIndexing::References { after: after.clone() });
-        assert_round_trip(&ObjectIndexing::Locations { after: after.clone() });
-        assert_round_trip(&Indexing::Tags { after: after.clone() });
-        assert_round_trip(&Indexing::ContentAccess { after });
         assert_query_round_trip(Query::Entries(EntryQuery { upstream: UpstreamId(upstream), repository: entries.first().map(|cached| cached.entry.repository.clone()), search, reserved: page % 2 == 0, page, per_page }));
         assert_round_trip(&QueryResponse::Entry(entries.first().cloned()));
         assert_round_trip(&QueryResponse::Entries(EntryPage { entries, has_next, total, is_cut }));
@@ -331,51 +319,21 @@ proptest! {
         is_live in any::<bool>(),
     ) {
         let protected_position = (size > 9).then_some(EvictionPosition::protected(at));
-        let group = is_live.then_some(GroupId(count));
+        let group = GroupId(count);
         assert_round_trip(&StoredObject { size, kind, last_used: at, protected_position, group, is_unread: is_live });
         assert_round_trip(&GroupUsage { bytes: size, unread_bytes: count });
         assert_round_trip(&RetiredObject { size, retired_at: at });
         let usage = StoreUsage { live_objects: count, live_bytes: size, retired_objects: revision, retired_bytes: count, evicted_until: is_live.then_some(at) };
         let retired = Retired { revision: Revision(revision), object, size, retired_at: at, is_live };
         assert_round_trip(&QueryResponse::Storage(StorageView { usage, retired: vec![retired] }));
-        let region = crate::domain::registry::RegionId::default_region();
+        let region = crate::configuration::registry::RegionId::default_region();
         assert_query_round_trip(Query::Storage(StorageQuery { region: region.clone(), after: Revision(revision) }));
-        let eviction = EvictObjects { region: region.clone(), live_bytes: size, protected: vec!["a/**:1.*".parse().expect("a pattern")], selected: vec![object.digest], forget_protected: is_live, divided_bytes: is_live.then_some(count) };
+        let eviction = EvictObjects { region: region.clone(), live_bytes: size, protected: vec!["a/**:1.*".parse().expect("a pattern")], selected: vec![object.digest], forget_protected: is_live, divided_bytes: count };
         assert_round_trip(&eviction);
         assert_query_round_trip(Query::Preview(PreviewQuery { group: GroupId(count), keep: Duration::from_millis(size), region, at }));
         let image = PreviewedImage { upstream: UpstreamId(count), repository: "a/b".parse().expect("a name"), bytes: size };
         let preview = Preview { entries: count, objects: size, bytes: revision, images: vec![image], is_complete: is_live };
         assert_round_trip(&QueryResponse::Preview(preview));
-    }
-
-    #[test]
-    fn usage_statistics_survive_a_round_trip(
-        uses in vec(daily_use(), 0..4),
-        has_field in any::<[bool; 6]>(),
-        (has_next, is_cut) in any::<(bool, bool)>(),
-        (registries, image) in (option::of(vec(any::<u64>(), 0..3)), option::of(image_filter())),
-        (page, per_page, rows) in any::<(u64, usize, u64)>(),
-        group_by in option::of(prop_oneof![Just(Grouping::Image), Just(Grouping::Day), Just(Grouping::Principal), Just(Grouping::ImageAndPrincipal)]),
-        (from, to) in any::<(u32, u32)>(),
-    ) {
-        assert_round_trip(&DayRows { rows });
-        let registries = registries.map(|ids| ids.into_iter().map(RegistryId).collect());
-        let from = Day(from);
-        let to = Day(to);
-        assert_query_round_trip(Query::DailyUsage(UsageQuery { from, to, registries, image, group_by, page, per_page }));
-        let row = |daily_use: crate::domain::daily::DailyUse| {
-            assert_round_trip(&daily_use.counts);
-            UsageRow {
-                day: has_field[0].then_some(daily_use.day),
-                registry: has_field[1].then_some(daily_use.registry),
-                upstream: has_field[2].then_some(daily_use.of.upstream),
-                repository: has_field[3].then_some(daily_use.of.repository),
-                tag: daily_use.of.tag.filter(|_| has_field[4]),
-                principal: has_field[5].then_some(daily_use.of.principal),
-                counts: daily_use.counts,
-            }
-        };
-        assert_round_trip(&QueryResponse::DailyUsage(UsagePage { rows: uses.into_iter().map(row).collect(), has_next, is_cut }));
     }
 
     #[test]

@@ -6,40 +6,42 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::domain::cleanup::{Cadence, CleanupSettings, KeepDays};
-use crate::domain::command::{
-    Bootstrap, Command, CreateRegistry, CreateToken, EndCleanup, PutToken, UpdateCleanupPolicy, UpdateRegistry,
+use crate::cache::entry::{
+    BlobLocation, CachedEntry, ContentAccess, ContentKind, Descriptor, EntryRef, ObjectKey, Touch, Usage,
 };
-use crate::domain::counterpart::CounterpartExceptions;
-use crate::domain::daily::{AccountName, DailyUse, Day, ImageFilter, PullSubject, UseCounts};
-use crate::domain::digest::{Algorithm, Digest};
-use crate::domain::entry::{BlobLocation, CachedEntry, ContentAccess, ContentKind, Descriptor, EntryRef, ObjectKey};
-use crate::domain::entry::{Touch, Usage};
-use crate::domain::epoch::{Epoch, FencingToken, Revision};
-use crate::domain::fleet::{RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus};
-use crate::domain::identity::{
+use crate::cache::lease::{
+    AccessByHead, AcquireRequest, Acquired, Completion, FetchedContent, GatewayId, Holder, LeaseKey, SessionId,
+    TagVerdict,
+};
+use crate::cache::object::{EvictObjects, Evicted, SizedObject};
+use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
+use crate::configuration::counterpart::CounterpartExceptions;
+use crate::configuration::identity_provider::{
     Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings, WebUrl,
 };
-use crate::domain::image::Reference;
-use crate::domain::lease::{
-    AccessByHead, AcquireRequest, Acquired, Completion, Delivered, GatewayId, Holder, LeaseKey, SessionId, TagVerdict,
-};
-use crate::domain::media::MediaType;
-use crate::domain::object::{EvictObjects, Evicted, SizedObject};
-use crate::domain::outcome::{CleanupProgress, CompletionResult, Outcome};
-use crate::domain::pattern::Pattern;
-use crate::domain::principal::{Role, TokenHash, TokenUse};
-use crate::domain::refusal::Refusal;
-use crate::domain::registry::{
+use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::domain::rule::{Effect, OwnedImages, Rule, Rules};
-use crate::domain::secret::SealedSecret;
-use crate::domain::text::{Description, DisplayName};
-use crate::domain::time::Timestamp;
-use crate::domain::upstream::UpstreamSettings;
-use crate::domain::upstream::{ApprovedSettings, Base, CredentialId, Credentials, OnError, OnNotFound, SourceId};
+use crate::configuration::rule::{Effect, OwnedImages, Rule, Rules};
+use crate::configuration::secret::SealedSecret;
+use crate::configuration::token::{Role, TokenHash, TokenUse};
+use crate::configuration::upstream::{
+    ApprovedSettings, Base, CredentialId, Credentials, OnError, OnNotFound, SourceId, UpstreamSettings,
+};
+use crate::epoch::{Epoch, FencingToken, Revision};
+use crate::image::digest::{Algorithm, Digest};
+use crate::image::media_type::MediaType;
+use crate::image::name::Reference;
+use crate::image::pattern::Pattern;
+use crate::metadata::command::{
+    Bootstrap, Command, CreateRegistry, CreateToken, EndCleanup, PutToken, UpdateCleanupPolicy, UpdateRegistry,
+};
+use crate::metadata::fleet::{RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus};
+use crate::metadata::outcome::{CleanupProgress, CompletionResult, Outcome};
+use crate::metadata::refusal::Refusal;
+use crate::text::{Description, DisplayName};
+use crate::time::Timestamp;
 
 pub(super) fn digest() -> impl Strategy<Value = Digest> {
     (any::<bool>(), any::<[u8; 32]>(), any::<[u8; 32]>()).prop_map(|(long, a, b)| match long {
@@ -90,11 +92,11 @@ pub(super) fn entry() -> impl Strategy<Value = EntryRef> {
 }
 
 pub(super) fn lease_key() -> impl Strategy<Value = LeaseKey> {
-    let fill = (region(), ".{0,20}", any::<[u8; 16]>(), digest()).prop_map(|(region, origin, credential, digest)| {
+    let blob = (region(), ".{0,20}", any::<[u8; 16]>(), digest()).prop_map(|(region, origin, credential, digest)| {
         let source = SourceId { base: Base::from_stored(origin), credential: CredentialId(credential) };
-        LeaseKey::Fill { region, source, digest }
+        LeaseKey::Blob { region, source, digest }
     });
-    prop_oneof![fill, entry().prop_map(LeaseKey::Manifest)]
+    prop_oneof![blob, entry().prop_map(LeaseKey::Manifest)]
 }
 
 pub(super) fn descriptor() -> impl Strategy<Value = Descriptor> {
@@ -148,34 +150,22 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
     )
 }
 
-pub(super) fn delivered() -> impl Strategy<Value = Delivered> {
+pub(super) fn fetched() -> impl Strategy<Value = FetchedContent> {
     let sha1 = option::of(any::<[u8; 20]>());
-    let more =
-        (kind(), sha1, vec(descriptor(), 0..4), option::of(any::<u64>()), any::<(bool, bool, bool, Option<u64>)>());
+    let more = (kind(), sha1, vec(descriptor(), 0..4), option::of(any::<u64>()), any::<(bool, u64)>());
     (object(), region(), any::<u64>(), media(), more).prop_map(
-        |(
+        |(object, region, size, media_type, (kind, sha1, children, unreadable, (copied, group)))| FetchedContent {
             object,
             region,
             size,
             media_type,
-            (kind, sha1, children, unreadable, (copied, lists_children, counts_children, group)),
-        )| {
-            Delivered {
-                object,
-                region,
-                size,
-                media_type,
-                kind,
-                sha1,
-                children,
-                unreadable: unreadable.map(FencingToken),
-                copied,
-                lists_children,
-                group: group.map(GroupId),
-                is_prefetched: copied,
-                counts_children,
-                counts_entry: lists_children,
-            }
+            kind,
+            sha1,
+            children,
+            unreadable: unreadable.map(FencingToken),
+            copied,
+            group: GroupId(group),
+            is_prefetched: copied,
         },
     )
 }
@@ -191,7 +181,7 @@ pub(super) fn verdict() -> impl Strategy<Value = TagVerdict> {
             not_here: not_here.into_iter().map(UpstreamId).collect(),
             routing: Revision(routing),
             age: Duration::from_millis(age),
-            group: registry.map(|_| GroupId(age)),
+            group: GroupId(age),
         },
     );
     let not_here =
@@ -294,35 +284,6 @@ pub(super) fn project_rules() -> impl Strategy<Value = ProjectRules> {
     vec(rule, 0..4).prop_map(|rules| ProjectRules::new(rules).expect("a valid number of rules"))
 }
 
-pub(super) fn counts() -> impl Strategy<Value = UseCounts> {
-    (any::<(u64, u64, u64)>(), time()).prop_map(|((pulls, hits, bytes), last_pulled_at)| UseCounts {
-        pulls,
-        hits,
-        bytes,
-        last_pulled_at,
-    })
-}
-
-pub(super) fn daily_use() -> impl Strategy<Value = DailyUse> {
-    (any::<(u32, u64)>(), entry(), ".{0,9}", counts()).prop_map(|((day, registry), entry, account, counts)| {
-        let tag = match entry.reference {
-            Reference::Tag(tag) => Some(tag),
-            Reference::Digest(_) => None,
-        };
-        let subject = PullSubject {
-            upstream: entry.upstream,
-            repository: entry.repository,
-            tag,
-            principal: AccountName::of(&account),
-        };
-        DailyUse { day: Day(day), registry: RegistryId(registry), of: subject, counts }
-    })
-}
-
-pub(super) fn image_filter() -> impl Strategy<Value = ImageFilter> {
-    "[a-z*:/]{1,9}".prop_filter_map("too many stars", |text| text.parse().ok())
-}
-
 /// Commands for tokens, signing keys, identity providers and cleanup policies.
 pub(super) fn access_command() -> impl Strategy<Value = Command> {
     let token = (name(), any::<[u8; 32]>(), any::<u64>(), role(), option::of(time())).prop_map(
@@ -361,7 +322,7 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
     let step = any::<(u64, u64)>().prop_map(|(group, run)| Command::DropUnused {
         group: GroupId(group),
         run: FencingToken(run),
-        confirmed: (run % 2 == 0).then_some(Timestamp(run / 2)),
+        confirmed: Timestamp(run),
     });
     let numbered = (any::<u64>(), 0u8..6).prop_map(|(id, kind)| match kind {
         0 => Command::RevokeToken(TokenId(id)),
@@ -374,7 +335,6 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
     let named = prop_oneof![
         token,
         vec(token_use, 0..4).prop_map(Command::RecordTokenUses),
-        vec(daily_use(), 0..4).prop_map(Command::RecordDailyUsage),
         add,
         (any::<u64>(), sealed()).prop_map(|(id, sealed)| Command::ResealSigningKey { id: SigningKeyId(id), sealed }),
         (any::<(u64, [u8; 16], u64)>(), sealed()).prop_map(|((upstream, id, at), password)| {
@@ -462,14 +422,13 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
     );
     let release =
         (lease_key(), any::<u64>()).prop_map(|(key, token)| Command::Release { key, token: FencingToken(token) });
-    let result = (option::of(delivered()), option::of(verdict()));
-    let complete = (lease_key(), any::<(u64, u64)>(), entry(), result).prop_map(
-        |(key, (token, began), entry, (delivered, tag))| {
+    let result = (option::of(fetched()), option::of(verdict()));
+    let complete =
+        (lease_key(), any::<(u64, u64)>(), entry(), result).prop_map(|(key, (token, began), entry, (fetched, tag))| {
             let token = FencingToken(token);
             let began = Revision(began);
-            Command::Complete(Completion { key, token, began, entry, delivered, tag })
-        },
-    );
+            Command::Complete(Completion { key, token, began, entry, fetched, tag })
+        });
     let access_by_head = (entry(), any::<(u64, u64)>(), region(), media(), kind()).prop_map(
         |(entry, (epoch, began), region, media_type, kind)| {
             let upstream_epoch = Epoch(epoch);
@@ -481,13 +440,13 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
                 region,
                 media_type,
                 kind,
-                group: Some(GroupId(epoch)),
+                group: GroupId(epoch),
             })
         },
     );
     let touch = (entry(), any::<u64>(), time()).prop_map(|(entry, downloads, downloaded_at)| Touch {
         entry,
-        group: Some(GroupId(downloads)),
+        group: GroupId(downloads),
         downloads,
         downloaded_at,
     });
@@ -506,10 +465,9 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         release,
         complete,
         access_by_head,
-        (option::of(Just(RegionId::default_region())), vec(touch, 0..4))
+        (Just(RegionId::default_region()), vec(touch, 0..4))
             .prop_map(|(region, touches)| Command::RecordUsage { region, touches }),
         object_command(),
-        Just(Command::IndexEntries),
         ],
     ]
 }
@@ -523,24 +481,18 @@ fn object_command() -> impl Strategy<Value = Command> {
         0..3,
     );
     prop_oneof![
-        Just(Command::IndexObjects),
-        Just(Command::DropVoid),
+        Just(Command::DropInvalidated),
         any::<u64>().prop_map(|at| Command::Sweep(Timestamp(at))),
         any::<[u8; 32]>().prop_map(|hash| Command::SetAdminToken(TokenHash(hash))),
-        any::<u64>().prop_map(|at| Command::RepairTimes(Timestamp(at))),
         (any::<u64>(), protected).prop_map(move |(live_bytes, protected)| Command::EvictObjects(EvictObjects {
             region: region(),
             live_bytes,
             protected: protected.into_iter().map(|pattern| pattern.parse().unwrap()).collect(),
             selected: Vec::new(),
             forget_protected: live_bytes > 9,
-            divided_bytes: (live_bytes > 5).then_some(live_bytes),
+            divided_bytes: live_bytes / 2,
         })),
-        (vec(sized, 0..3), any::<bool>()).prop_map(move |(objects, damaged)| Command::RetireObjects {
-            region: region(),
-            objects,
-            damaged
-        }),
+        vec(sized, 0..3).prop_map(move |objects| Command::RetireObjects { region: region(), objects }),
         vec((any::<u64>().prop_map(Revision), object()), 0..3)
             .prop_map(move |objects| Command::ForgetRetired { region: region(), objects }),
     ]
@@ -568,7 +520,6 @@ pub(super) fn cached() -> impl Strategy<Value = CachedEntry> {
     (entry(), kind(), digest(), times, (option::of(".{0,9}"), option::of(content_access()), any::<u64>())).prop_map(
         |(entry, kind, digest, (checked_at, created_at, updated_at, downloaded_at), (upstream_etag, content, n))| {
             let usage = Usage { downloads: n, downloaded_at };
-            let content = content.map(|content| ContentAccess { kind, ..content });
             CachedEntry { entry, kind, digest, checked_at, created_at, updated_at, upstream_etag, content, usage }
         },
     )
@@ -594,9 +545,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
     let done = prop_oneof![
         Just(Outcome::Done),
         created,
-        any::<bool>().prop_map(|complete| Outcome::EntriesIndexed { complete }),
-        any::<bool>().prop_map(|is_complete| Outcome::TimesRepaired { is_complete }),
-        any::<(u64, bool)>().prop_map(|(entries, is_complete)| Outcome::VoidDropped { entries, is_complete }),
+        any::<(u64, bool)>().prop_map(|(entries, is_complete)| Outcome::InvalidatedDropped { entries, is_complete }),
         any::<(u64, bool)>().prop_map(|(rows, is_complete)| Outcome::Swept { rows, is_complete }),
         any::<(u64, u64, bool)>().prop_map(|(objects, bytes, is_complete)| Outcome::Evicted(Evicted {
             objects,
@@ -648,7 +597,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
             Refusal::NoSession,
             Refusal::LeaseLost,
             Refusal::EpochChanged,
-            Refusal::NotDelivered,
+            Refusal::NotFetched,
         ])
     });
     prop_oneof![done.prop_map(Ok), refused.prop_map(Err)]
@@ -682,14 +631,14 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
 
 pub(super) fn report() -> impl Strategy<Value = Report> {
     (any::<bool>(), any::<(u64, u64)>(), vec(source_status(), 0..3)).prop_map(
-        |(draining, (fills, requests), circuits)| Report {
+        |(draining, (downloads, requests), circuits)| Report {
             deleted_content: Vec::new(),
-            time: draining.then_some(Timestamp(requests)),
+            time: Timestamp(requests),
             draining,
-            fills,
+            downloads,
             requests,
             circuits,
-            released: Revision(fills),
+            released: Revision(downloads),
             read_objects: Vec::new(),
             certificate_expires_at: draining.then_some(Timestamp(requests)),
         },

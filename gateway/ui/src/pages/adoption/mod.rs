@@ -1,9 +1,4 @@
 //! How many pulls use hardened images, and which teams and images are left.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `trend` | the chart of the shares by week |
-//! | `trial` | the past pulls that a deny rule would have refused |
 
 mod trend;
 mod trial;
@@ -11,7 +6,9 @@ mod trial;
 use askama::Template;
 use axum::Router;
 use axum::routing::get;
-use roadstead_gateway::api::{Adoption, AdoptionCounts, Counterpart, FullUpstream, Group, TeamAdoption};
+use roadstead_api::{
+    Adoption, AdoptionCounts, AdoptionQuery, Counterpart, FullUpstream, Group, Request, TeamAdoption, UsageFormat, v1,
+};
 
 use self::trial::Trial;
 use crate::components::{Bar, Chart, Excerpt, ImageName, Sign, State, Unavailable};
@@ -47,20 +44,20 @@ struct AdoptionPage<'a> {
     trial: Trial<'a>,
 }
 
-fn report(weeks: u64) -> String {
-    format!("/api/v1/adoption?weeks={weeks}")
+fn report(weeks: u64, format: UsageFormat) -> Request<Adoption> {
+    v1::SHOW_ADOPTION.fields(&AdoptionQuery { weeks: Some(weeks), format: Some(format), ..AdoptionQuery::default() })
 }
 
 async fn download(visit: Visit) -> Result {
-    visit.download(&format!("{}&format=csv", report(WEEKS)), "adoption.csv").await
+    visit.download(report(WEEKS, UsageFormat::Csv), "adoption.csv").await
 }
 
 async fn show(visit: Visit) -> Result {
-    let adoption: Adoption = visit.api.get(&report(WEEKS)).await?;
+    let adoption = visit.api.call(report(WEEKS, UsageFormat::Json)).await?;
     let mut upstreams = visit.upstreams().await?;
     upstreams.retain(|upstream| visit.is_admin() || upstream.common.group_id == visit.caller.group_id);
     let trend = if has_shares(&adoption) {
-        visit.api.get::<Adoption>(&report(TREND_WEEKS)).await.map(|long| trend::chart(&long))
+        visit.api.call(report(TREND_WEEKS, UsageFormat::Json)).await.map(|long| trend::chart(&long))
     } else {
         Ok(None)
     };
@@ -173,7 +170,7 @@ fn gaps(adoption: &Adoption) -> Vec<State> {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::{HardenedUpstream, Time};
+    use roadstead_api::{HardenedUpstream, Time};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The chart of the shares by week.
 
 use chrono::NaiveDate;
-use roadstead_gateway::api::{Adoption, AdoptionCounts, AdoptionWeek};
+use roadstead_api::{Adoption, AdoptionCounts, AdoptionWeek};
 
 use crate::components::{Chart, Series};
 use crate::format::{percent, share};

@@ -1,12 +1,11 @@
 //! The past pulls that a deny rule would have refused, and the button that adds the rule.
 
 use askama::Template;
-use roadstead_gateway::api::{Adoption, FullUpstream, RuleTrial};
+use roadstead_api::{Adoption, FullUpstream, RuleTrial, RuleTrialQuery, v1};
 
 use super::{PATH, tagged};
 use crate::components::{Excerpt, Form, Sign, State};
 use crate::error::{PageError, Result};
-use crate::fields::Fields;
 use crate::format::{self, counted};
 use crate::visit::Visit;
 
@@ -49,9 +48,8 @@ impl<'a> Trial<'a> {
         };
 
         let rule = format!("deny {}", query.text("deny"));
-        let path = format!("/api/v1/upstreams/{}/rules/trial", upstream.id);
-        let target = Fields::default().with("rule", &rule).with("days", days).link(&path);
-        let (form, tried) = match visit.api.get::<RuleTrial>(&target).await {
+        let trial = RuleTrialQuery { rule: rule.clone(), days: Some(days) };
+        let (form, tried) = match visit.api.call(v1::TRY_RULE.id(upstream.id).fields(&trial)).await {
             Ok(result) => {
                 let form = Form::new(values.with("message", advice(adoption, upstream.id, &result)));
                 let rows = Excerpt::first(5, PATH, query, "rows", result.refused.len());
@@ -83,12 +81,18 @@ fn advice(adoption: &Adoption, upstream_id: u64, trial: &RuleTrial) -> String {
 }
 
 fn verdict(trial: &RuleTrial) -> String {
-    match (trial.upstream_pulls, trial.pulls) {
-        (0, _) => "Nothing was pulled from this upstream in that time.".to_owned(),
+    match (trial.upstream_pulls, trial.principals) {
+        (0, 0) => "Nothing was pulled from this upstream in that time.".to_owned(),
         (all, 0) => format!("It would have refused no pull, of {} in all.", format::count(all)),
-        (_, pulls) => format!(
+        (_, accounts) if trial.pulls == 0 => {
+            format!(
+                "It would have refused {} that asked for these images without downloading them.",
+                counted(accounts, "account")
+            )
+        }
+        _ => format!(
             "It would have refused {} of {} in {}.",
-            counted(pulls, "pull"),
+            counted(trial.pulls, "pull"),
             counted(trial.principals, "account"),
             counted(trial.teams, "team"),
         ),
@@ -101,13 +105,14 @@ mod tests {
 
     #[test]
     fn the_verdict_says_how_many_pulls_would_have_failed() {
-        for (upstream_pulls, pulls, expected) in [
-            (0, 0, "Nothing was pulled from this upstream in that time."),
-            (100_000, 0, "It would have refused no pull, of 100,000 in all."),
-            (100_000, 91_240, "It would have refused 91,240 pulls of 212 accounts in 1 team."),
+        for (upstream_pulls, pulls, principals, expected) in [
+            (0, 0, 0, "Nothing was pulled from this upstream in that time."),
+            (100_000, 0, 0, "It would have refused no pull, of 100,000 in all."),
+            (100_000, 0, 2, "It would have refused 2 accounts that asked for these images without downloading them."),
+            (100_000, 91_240, 212, "It would have refused 91,240 pulls of 212 accounts in 1 team."),
         ] {
             assert_eq!(
-                verdict(&RuleTrial { upstream_pulls, pulls, principals: 212, teams: 1, ..RuleTrial::default() }),
+                verdict(&RuleTrial { upstream_pulls, pulls, principals, teams: 1, ..RuleTrial::default() }),
                 expected
             );
         }

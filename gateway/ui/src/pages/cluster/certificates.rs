@@ -1,11 +1,10 @@
 //! The rows of the table of certificates.
 
-use roadstead_gateway::api::{Cluster, Expiry, Time};
-use roadstead_gateway::expiry::{WARN_DAYS, days_until};
+use roadstead_api::{Cluster, Time, v1};
+use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
 
 use crate::components::{Sign, State};
 use crate::error::Result;
-use crate::fields::Fields;
 use crate::format::{counted, timestamp};
 use crate::visit::Visit;
 
@@ -23,7 +22,7 @@ impl Certificate {
     pub fn state(&self) -> Option<State> {
         match self.days_left {
             ..0 => Some(State::new(Sign::Bad, "expired")),
-            days @ 0..WARN_DAYS => Some(State::new(Sign::Warn, days)),
+            days @ 0..EXPIRY_WARNING_DAYS => Some(State::new(Sign::Warn, days)),
             _ => None,
         }
     }
@@ -33,7 +32,7 @@ impl Certificate {
         let state = match self.days_left {
             ..0 => "has expired".to_owned(),
             0 => "ends within a day".to_owned(),
-            days @ 1..WARN_DAYS => format!("ends in {}", counted(days.unsigned_abs(), "day")),
+            days @ 1..EXPIRY_WARNING_DAYS => format!("ends in {}", counted(days.unsigned_abs(), "day")),
             _ => return None,
         };
         Some(format!("The certificate for {} {state}.", self.purpose))
@@ -45,9 +44,9 @@ pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certif
     let row = |purpose: String, end: &Time| Certificate {
         purpose,
         ends: visit.clock.format(timestamp(end), "%-d %B %Y"),
-        days_left: days_until(timestamp(end), visit.clock.now),
+        days_left: visit.clock.now.days_until(timestamp(end)),
     };
-    let expiries: Vec<Expiry> = visit.api.list("/api/v1/expiries", Fields::default()).await?;
+    let expiries = visit.list(v1::LIST_EXPIRIES).await?;
     let certificates = expiries.iter().filter(|expiry| expiry.kind == "certificate");
     let mut rows: Vec<Certificate> =
         certificates.map(|expiry| row(purpose(&expiry.name, visit.host()), &expiry.expires_at)).collect();

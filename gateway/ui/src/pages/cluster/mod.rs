@@ -1,21 +1,15 @@
 //! The regions, gateways and nodes of the cluster, its certificates, and what takes its space.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `summary` | what answers, and which states are problems |
-//! | `certificates` | which certificates are listed, and when one needs attention |
-//! | `space` | the space by upstream |
 
 mod certificates;
 mod space;
-mod summary;
+pub(crate) mod summary;
 
 use askama::Template;
 use axum::Router;
 use axum::response::{Html, IntoResponse as _};
 use axum::routing::get;
-use roadstead_gateway::api::{Cluster, ClusterGateway, Region};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_api::{Cluster, ClusterGateway, Region, v1};
+use roadstead_proto::time::Timestamp;
 
 use self::certificates::Certificate;
 use self::space::Space;
@@ -47,7 +41,7 @@ struct Page {
 }
 
 async fn show(visit: Visit, space: Option<Space>) -> Result {
-    let cluster: Option<Cluster> = if visit.is_admin() { Some(visit.api.get("/api/v1/cluster").await?) } else { None };
+    let cluster = if visit.is_admin() { Some(visit.api.call(v1::SHOW_CLUSTER).await?) } else { None };
     let certificates = certificates::read(&visit, cluster.as_ref()).await;
     let next_to_end = certificates.as_ref().ok().and_then(|certificates| certificates.first());
     let (headline, details) = headline(cluster.as_ref(), next_to_end, visit.clock.now);
@@ -164,7 +158,7 @@ fn duration(milliseconds: &u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::ClusterNode;
+    use roadstead_api::ClusterNode;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The space that the images of each upstream take. The API reads all stored objects for it, so the page loads this part later.
 
 use askama::Template;
-use roadstead_gateway::api::Storage;
+use roadstead_api::{StorageGrouping, StorageQuery, v1};
 
 use crate::components::{Bar, Unavailable};
 use crate::error::Result;
@@ -39,7 +39,8 @@ impl Space {
 }
 
 async fn usage(visit: &Visit) -> Result<Usage> {
-    let storage: Storage = visit.api.get("/api/v1/storage?group_by=upstream").await?;
+    let query = StorageQuery { group_id: None, group_by: Some(StorageGrouping::Upstream) };
+    let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await?;
     let upstreams = visit.upstreams().await?;
     let largest = storage.uses.first().map_or(0, |largest| largest.bytes);
     let rows = storage.uses.iter().take(ROWS_MAX).filter_map(|used| {

@@ -1,6 +1,6 @@
 //! The state of the cluster in words, for its page and for the overview. Pure.
 
-use roadstead_gateway::api::Cluster;
+use roadstead_api::Cluster;
 
 use crate::components::Sign;
 use crate::format::{self, count, counted};
@@ -106,7 +106,7 @@ fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
 
 fn of_clocks(cluster: &Cluster) -> Vec<ClusterProblem> {
     let clocks = cluster.wrong_clocks.iter().map(|clock| {
-        ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of that machine.")
+        ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of both machines.")
     });
     clocks.collect()
 }
@@ -144,7 +144,7 @@ pub fn newest_version(cluster: &Cluster) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::{ClusterGateway, ClusterNode, Region};
+    use roadstead_api::{ClusterGateway, ClusterNode, Region};
 
     use super::*;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use askama::Template;
 use axum::extract::Path;
-use http::{Method, StatusCode};
-use roadstead_gateway::api::{Image, ImageDetails, ImagePurgeFields, PurgedImage, WarmUpFields, WarmedImage};
+use http::StatusCode;
+use roadstead_api::{Image, ImageDetailsQuery, ImagePurgeFields, WarmUpFields, WarmedImage, v1};
 use tokio::sync::Semaphore;
 
 use super::{in_registry, split_reference, with_reference};
@@ -15,9 +15,7 @@ use crate::api::Api;
 use crate::browser::local_target;
 use crate::components::{Excerpt, ImageName, Question, Sign};
 use crate::error::{PageError, Result};
-use crate::fields::Fields;
 use crate::format::{bytes, counted, list, short_id};
-use crate::progress::Lines;
 use crate::visit::Visit;
 
 /// Names in a confirmation.
@@ -79,7 +77,7 @@ async fn chosen(visit: &Visit) -> Result<Vec<Chosen<'_>>> {
     for value in values {
         let Some((upstream, name)) = value.split_once('/') else { continue };
         let (repository, reference) = split_reference(name);
-        let found = super::find(visit, Fields::default().with("image", repository).with("per_page", 100)).await?;
+        let found = super::named(visit, repository, 100).await?;
         let is_chosen = |image: &Image| image.image == repository && upstream.parse() == Ok(image.upstream_id);
         chosen.extend(found.images.into_iter().find(is_chosen).map(|stored| Chosen { stored, reference }));
     }
@@ -119,8 +117,7 @@ async fn purge(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
     let mut is_complete = true;
     for Chosen { stored, reference } in chosen {
         let fields = ImagePurgeFields { image: stored.image.clone(), reference: reference.map(str::to_owned) };
-        let path = format!("/api/v1/upstreams/{}/purge_image", stored.upstream_id);
-        is_complete &= visit.api.send::<PurgedImage>(Method::POST, &path, &fields).await?.is_complete;
+        is_complete &= visit.api.call(v1::PURGE_IMAGE.id(stored.upstream_id).fields(&fields)).await?.is_complete;
     }
     let subject = subject(chosen);
     if is_complete {
@@ -134,8 +131,8 @@ async fn download_again(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Res
     let mut by_registry = BTreeMap::<u64, Vec<String>>::new();
     for Chosen { stored, .. } in chosen {
         let Some(id) = stored.registry_id else { continue };
-        let path = Fields::default().with("image", &stored.image).link(&format!("/api/v1/registries/{id}/image"));
-        let details: ImageDetails = visit.api.get(&path).await?;
+        let query = ImageDetailsQuery { image: stored.image.clone() };
+        let details = visit.api.call(v1::SHOW_IMAGE.id(id).fields(&query)).await?;
         let tags = details.tags.iter().take(TAGS_MAX).map(|tag| &tag.tag);
         let references = tags.chain(details.newest_digest.iter().filter(|_| details.tags.is_empty()));
         let names = references.map(|reference| with_reference(&stored.image, reference));
@@ -190,10 +187,9 @@ fn downloads_of(group: u64) -> Arc<Semaphore> {
 async fn warm_up(api: &Api, registry: u64, names: Vec<String>) -> Result<Vec<(String, WarmedImage)>> {
     let images: Vec<String> = names.iter().map(|name| in_registry(registry, name)).collect();
     let fields = WarmUpFields { images, platforms: None };
-    let response = api.start(Method::POST, &format!("/api/v1/registries/{registry}/warm_up"), &fields).await?;
-    let mut lines = Lines::new(response);
+    let mut lines = api.lines(v1::WARM_UP.id(registry).fields(&fields)).await?;
     let mut last = BTreeMap::new();
-    while let Some(line) = lines.next::<WarmedImage>().await {
+    while let Ok(Some(line)) = lines.next().await {
         last.insert(line.image.clone(), line);
     }
     let result = |name: String| {

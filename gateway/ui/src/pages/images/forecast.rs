@@ -1,6 +1,6 @@
 //! What a pull of an image would get, in words.
 
-use roadstead_gateway::api::{ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
+use roadstead_api::{ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
 
 use crate::components::Sign;
 use crate::format::{DAY, LocalClock, bytes, list, sentence, timestamp};
@@ -156,9 +156,10 @@ mod tests {
     fn explained(changes: &Value, of_upstream: &Value) -> Explanation {
         let mut explained = json!({
             "registry_id": 1, "image": "a:1", "repository": "a", "reference": "1", "freshness": "absent",
-            "asked_first": 1, "stored": false, "needs_token": true,
+            "asked_first": 1, "stored": false, "needs_token": true, "stored_elsewhere": false, "stored_images": [], "steps": [],
             "upstreams": [{
                 "id": 1, "name": "hub", "url": "", "position": 1, "verdict": "allowed", "cached": false, "not_here": false,
+                "reserved": false, "evicted": false, "hidden": false,
             }],
         });
         explained.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
@@ -172,8 +173,7 @@ mod tests {
         let failure = json!({ "at": "2030-01-02T08:00:00Z", "gateway": "", "cause": "", "refuses_credentials": true });
         let fresh = json!({ "answered_by": 1, "freshness": "fresh", "fresh_until": "2030-01-03T08:02:00Z" });
         let stale = json!({ "answered_by": 1, "freshness": "stale" });
-        let partial =
-            json!({ "answered_by": 1, "freshness": "fresh", "stored_images": [{ "blobs": 2, "stored_blobs": 1 }] });
+        let partial = json!({ "answered_by": 1, "freshness": "fresh", "stored_images": [{ "blobs": 2, "stored_blobs": 1, "bytes": 0 }] });
         for (changes, of_upstream, expected) in [
             (json!({}), json!({}), "is not cached yet."),
             (json!({}), json!({ "not_here": true }), "was not found at any upstream."),

@@ -2,8 +2,10 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_gateway::api::{Explanation, FullRegistry, ImageDetails, ImageTag, TeamPulls, Time};
-use roadstead_proto::domain::image::{Reference, RepositoryName};
+use roadstead_api::{
+    Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag, TeamPulls, Time, v1,
+};
+use roadstead_proto::image::name::{Reference, RepositoryName};
 
 use super::forecast::{self, Reason};
 use super::{in_registry, split_reference, with_reference};
@@ -51,16 +53,16 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let registries = visit.registries().await?;
     let registry = choose_registry(&visit, &registries, repository).await?;
     let id = registry.common.id;
-    let path = Fields::default().with("image", repository).link(&format!("/api/v1/registries/{id}/image"));
-    let (details, failure) = match visit.api.get::<ImageDetails>(&path).await {
+    let query = ImageDetailsQuery { image: repository.to_owned() };
+    let (details, failure) = match visit.api.call(v1::SHOW_IMAGE.id(id).fields(&query)).await {
         Ok(details) => (details, None),
         Err(error) => (ImageDetails::default(), Some(error)),
     };
     let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
     let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
     let name = with_reference(repository, reference);
-    let query = Fields::default().with("registry_id", id).with("image", in_registry(id, &name));
-    let explained: Explanation = visit.api.get(&query.link("/api/v1/explain")).await?;
+    let query = ExplanationQuery { registry_id: id, image: in_registry(id, &name) };
+    let explained = visit.api.call(v1::EXPLAIN.fields(&query)).await?;
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
         visit: &visit,
@@ -84,7 +86,7 @@ async fn choose_registry<'a>(
 ) -> Result<&'a FullRegistry> {
     let mut wanted = visit.query.parsed::<u64>("registry");
     if wanted.is_none() && registries.len() > 1 {
-        let cached = super::find(visit, Fields::default().with("image", repository)).await;
+        let cached = super::named(visit, repository, 20).await;
         wanted = cached.ok().and_then(|cached| cached.images.iter().find_map(|image| image.registry_id));
     }
     let mut registries = registries.iter();

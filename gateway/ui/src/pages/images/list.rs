@@ -2,13 +2,13 @@
 
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
-use roadstead_gateway::api::{Image, ImageCounts, ImageKind, ImageOrder, Images};
+use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
 
 use crate::components::{Bar, Excerpt, ImageName, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{bytes, count, counted};
-use crate::pages::search::SearchText;
+use crate::search_text::SearchText;
 use crate::visit::Visit;
 
 const PATH: &str = "/ui/images";
@@ -37,12 +37,9 @@ pub async fn show(visit: Visit) -> Result {
     let only = ImageKind::ALL.iter().copied().find(|kind| kind.name() == visit.query.text("only"));
     let order = ImageOrder::ALL.iter().copied().find(|order| order.name() == visit.query.text("order"));
     let order = order.unwrap_or(ImageOrder::Pulls);
-    let query = Fields::default().with("search", text).with("only", only.map_or("", ImageKind::name));
-    let query = query
-        .with("order_by", order)
-        .with("page", visit.query.parsed("page").unwrap_or(1_u32).max(1))
-        .with("per_page", Excerpt::ROWS);
-    let found = super::find(&visit, query).await?;
+    let query = ImageQuery { search: visit.query.optional("q"), only, order_by: Some(order), ..ImageQuery::default() };
+    let number = visit.query.parsed("page").unwrap_or(1_u32).max(1) as usize;
+    let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Excerpt::ROWS)).await?;
     let page = ListPage {
         visit: &visit,
         text,

@@ -1,11 +1,4 @@
 //! Cached images.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `list` | all images: search, filters, order |
-//! | `image` | one image: which registry and tag are shown; its tags, pulls and size |
-//! | `forecast` | what a pull of it would get, in words (pure) |
-//! | `changes` | purges and downloads; how long a form waits for a download |
 
 mod changes;
 mod forecast;
@@ -14,10 +7,9 @@ mod list;
 
 use axum::Router;
 use axum::routing::get;
-use roadstead_gateway::api::Images;
+use roadstead_api::{ImageQuery, Images, v1};
 
 use crate::error::Result;
-use crate::fields::Fields;
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
@@ -26,9 +18,10 @@ pub fn routes() -> Router {
         .route("/ui/images/{*name}", get(image::show).post(changes::download_one))
 }
 
-/// The cached images that pass the filters of `query`.
-pub async fn find(visit: &Visit, query: Fields) -> Result<Images> {
-    visit.api.get(&query.link("/api/v1/images")).await
+/// The first `most` cached images of a repository, which several upstreams may have delivered.
+pub async fn named(visit: &Visit, repository: &str, most: usize) -> Result<Images> {
+    let query = ImageQuery { image: Some(repository.to_owned()), ..ImageQuery::default() };
+    visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, most)).await
 }
 
 /// `repository:tag` or `repository@digest`.

@@ -1,9 +1,4 @@
 //! What the gateway does this minute.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `view` | the headline, the chart and the rows |
-//! | `updates` | the event stream: which pages share an update, how many may be open, when a stream ends |
 
 mod updates;
 mod view;

@@ -14,8 +14,8 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
+use roadstead_api::{Caller, Role, v1};
 use roadstead_gateway::Backend;
-use roadstead_gateway::api::{Caller, Role};
 use tokio::time::{Instant, sleep_until};
 
 use super::view::View;
@@ -178,7 +178,7 @@ impl Viewer {
 
     /// `None` if the session has ended, or its token belongs to another audience now.
     async fn check_token(&self) -> Option<()> {
-        let caller: Caller = self.visit.api.get("/api/v1/whoami").await.ok()?;
+        let caller = self.visit.api.call(v1::WHOAMI).await.ok()?;
         let is_signed_out =
             self.updates.backend.sessions.is_signed_out(&caller, self.visit.session_ends_at).await.ok()?;
         (!is_signed_out

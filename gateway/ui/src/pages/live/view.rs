@@ -1,7 +1,7 @@
 //! The part of the live page that updates replace. It depends only on the activity and the time zone, because visitors share it.
 
 use askama::Template;
-use roadstead_gateway::api::{ACTIVITY_ROWS_MAX, Activity, Download, LatestPull, PullCounts, UpstreamActivity};
+use roadstead_api::{ACTIVITY_ROWS_MAX, Activity, Download, LatestPull, PullCounts, UpstreamActivity, v1};
 
 use crate::api::Api;
 use crate::components::{Bar, Chart, ImageName, Series, Sign, State};
@@ -19,7 +19,7 @@ impl askama::filters::HtmlSafe for View {}
 
 impl View {
     pub async fn read(api: &Api, clock: LocalClock) -> Result<Self> {
-        Ok(Self { activity: api.get("/api/v1/activity").await?, clock })
+        Ok(Self { activity: api.call(v1::SHOW_ACTIVITY).await?, clock })
     }
 
     /// `None` without any pull.

@@ -1,10 +1,4 @@
 //! The overview: does it work, and what has to be done now?
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `mod.rs` | the headline, and the first steps before any pull |
-//! | `problems` | what needs attention, and the action for each |
-//! | `savings` | the chart and the sums of what the cache saved; the price |
 
 mod problems;
 mod savings;
@@ -12,7 +6,7 @@ mod savings;
 use askama::Template;
 use axum::Router;
 use axum::routing::{get, post};
-use roadstead_gateway::api::FullRegistry;
+use roadstead_api::{FullRegistry, v1};
 
 use self::problems::Problem;
 use self::savings::SavingsSection;
@@ -55,7 +49,7 @@ async fn show(visit: Visit) -> Result {
     let healthy = upstreams.iter().filter(|health| health.state.sign >= Sign::Well).count() as u64;
     let mut answering = String::new();
     if visit.is_admin()
-        && let Ok(cluster) = visit.api.get("/api/v1/cluster").await
+        && let Ok(cluster) = visit.api.call(v1::SHOW_CLUSTER).await
     {
         let summary = cluster::summary(&cluster);
         answering = format!("{}. ", summary.sentence);

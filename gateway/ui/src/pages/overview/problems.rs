@@ -1,6 +1,6 @@
 //! What needs attention, and the action for each.
 
-use roadstead_gateway::api::{Cause, Expiry, FullUpstream, UpstreamFailure, Why};
+use roadstead_api::{Cause, Expiry, FullUpstream, UpstreamFailure, Why, WhyQuery, v1};
 
 use crate::components::Sign;
 use crate::format::{counted, sentence};
@@ -32,11 +32,12 @@ pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
     let failing = upstreams.iter().filter_map(|health| Some((&health.upstream, health.upstream.failure.as_ref()?)));
     let failing: Vec<_> = failing.collect();
     // The search reads all stories, so it runs only when it can add something.
-    let why = if failing.len() == 1 { visit.api.get::<Why>("/api/v1/why?limit=1").await.ok() } else { None };
+    let newest = WhyQuery { limit: Some(1), ..WhyQuery::default() };
+    let why = if failing.len() == 1 { visit.api.call(v1::WHY.fields(&newest)).await.ok() } else { None };
     let mut problems: Vec<_> =
         failing.into_iter().map(|(upstream, failure)| of_upstream(visit, upstream, failure, why.as_ref())).collect();
     problems.extend(upstreams.iter().filter_map(of_pull_limit));
-    let expiries: Vec<Expiry> = visit.api.get("/api/v1/expiries?per_page=100").await.unwrap_or_default();
+    let expiries = visit.api.call(v1::LIST_EXPIRIES.page(1, 100)).await.unwrap_or_default();
     let near = expiries.iter().filter(|expiry| (-7..=EXPIRY_WARNING_DAYS).contains(&expiry.days_left));
     problems.extend(near.map(|expiry| of_expiry(visit, expiry)));
     problems

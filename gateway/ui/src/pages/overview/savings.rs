@@ -3,8 +3,10 @@
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use http::header::SET_COOKIE;
-use roadstead_gateway::api::{DEFAULT_PRICE_PER_GB, Saved, Savings, Time, Traffic, TrafficPeriod};
-use roadstead_proto::domain::time::Timestamp;
+use roadstead_api::{
+    DEFAULT_PRICE_PER_GB, Saved, SavingsQuery, Time, TrafficFilter, TrafficPeriod, TrafficQuery, TrafficStep, v1,
+};
+use roadstead_proto::time::Timestamp;
 
 use crate::components::{Chart, Form, Series};
 use crate::error::{PageError, Result};
@@ -35,16 +37,16 @@ impl SavingsSection {
         let default = || Fields::default().with("price", DEFAULT_PRICE_PER_GB).with("currency", "$");
         let price = price.filter(|price| price_of(price).is_some()).unwrap_or_else(default);
         let saved_since = async |from: Time| {
-            let query = Fields::default().with("from", from).with("price_per_gb", price.text("price"));
-            visit.api.get::<Savings>(&query.link("/api/v1/traffic/savings")).await.map(|savings| savings.total)
+            let query =
+                SavingsQuery { filter: TrafficFilter::since(from), group_by: None, price_per_gb: price_of(&price) };
+            visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map(|savings| savings.total)
         };
-        let by_hour = Fields::default().with("step", "hour").with("from", visit.clock.before(CHART_DAYS * DAY));
-        let by_hour = by_hour.link("/api/v1/traffic");
+        let by_hour = TrafficQuery::new(TrafficFilter::since(visit.clock.before(CHART_DAYS * DAY)), TrafficStep::Hour);
         // Each query makes the gateway report its newest counts. Concurrent ones share a report.
         let (month, today, traffic) = tokio::try_join!(
             saved_since(visit.clock.before(30 * DAY)),
             saved_since(visit.clock.midnight(visit.clock.now).into()),
-            visit.api.get::<Traffic>(&by_hour),
+            visit.api.call(v1::SHOW_TRAFFIC.fields(&by_hour)),
         )?;
         let chart = chart(&traffic.periods, visit.clock);
         Ok((month.pulls > 0).then(|| Self { chart, today, month, price: Form::new(price) }))

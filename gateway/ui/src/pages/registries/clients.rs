@@ -2,7 +2,7 @@
 //! A test compares the files with those of `roadstead client-config`.
 
 use askama::Template;
-use roadstead_gateway::api::FullRegistry;
+use roadstead_api::FullRegistry;
 
 use crate::components::{Command, Prose};
 use crate::visit::Visit;

@@ -3,12 +3,11 @@
 use askama::Template;
 use axum::Router;
 use axum::routing::get;
-use http::Method;
-use roadstead_gateway::api::{
-    ConnectionFields, FullUpstream, FullUpstreamFields, LinkFields, Registry, RegistryFields, UpstreamFields,
+use roadstead_api::{
+    ConnectionFields, FullUpstream, GroupName, LinkFields, Registry, RegistryFields, SharedLinkFields, UpstreamFields,
+    UpstreamSpec, v1, v4,
 };
-use roadstead_proto::domain::secret::Secret;
-use serde::de::IgnoredAny;
+use roadstead_proto::configuration::secret::Secret;
 
 use super::address;
 use crate::components::Form;
@@ -86,10 +85,7 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
         ));
     }
     let fields = RegistryFields { name: Some(form.text("name").to_owned()), description: form.optional("description") };
-    visit
-        .api
-        .send(Method::POST, &format!("/api/v4/groups/{group}/-/virtual_registries/container/registries"), &fields)
-        .await
+    visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields)).await
 }
 
 impl PublicUpstream {
@@ -102,17 +98,10 @@ impl PublicUpstream {
 }
 
 /// An upstream that the group already has is used again, with its cache and its credentials.
-async fn add(
-    visit: &Visit,
-    registry_id: u64,
-    public: &PublicUpstream,
-    existing: &[FullUpstream],
-) -> Result<IgnoredAny> {
+async fn add(visit: &Visit, registry_id: u64, public: &PublicUpstream, existing: &[FullUpstream]) -> Result<()> {
     if let Some(upstream_id) = public.among(existing) {
-        return visit
-            .api
-            .send(Method::POST, "/api/v1/registry_upstreams", &LinkFields { registry_id, upstream_id })
-            .await;
+        let link = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };
+        return visit.api.call(v1::CREATE_LINK.fields(&link)).await.map(drop);
     }
     let is_dhi = public.name == DHI.name;
     let credential = |name| visit.form.optional(name).filter(|_| is_dhi);
@@ -122,6 +111,6 @@ async fn add(
         password: credential("password").map(Secret::new),
     };
     let common = UpstreamFields { connection, name: Some(public.name.to_owned()), ..UpstreamFields::default() };
-    let fields = FullUpstreamFields { common, hardened: Some(is_dhi), ..FullUpstreamFields::default() };
-    visit.api.send(Method::POST, &format!("/api/v1/registries/{registry_id}/upstreams"), &fields).await
+    let fields = UpstreamSpec { common, hardened: Some(is_dhi), ..UpstreamSpec::default() };
+    visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await.map(drop)
 }

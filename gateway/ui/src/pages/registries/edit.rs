@@ -4,12 +4,9 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{FullRegistry, FullRegistryFields, RegistryFields};
-use serde::de::IgnoredAny;
+use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, v1, v4};
 
 use super::address;
-use crate::api::V4;
 use crate::components::{Form, Question};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -61,13 +58,13 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
         name: Some(form.text("name").to_owned()),
         description: Some(form.text("description").to_owned()),
     };
-    let _: IgnoredAny = visit.api.send(Method::PATCH, &format!("{V4}/registries/{id}"), &fields).await?;
+    visit.api.call(v4::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
     if form.has("anonymous_pull") != registry.anonymous_pull {
         let fields = FullRegistryFields {
             anonymous_pull: Some(!registry.anonymous_pull),
             open_shared_upstreams: form.parsed("open_shared_upstreams"),
         };
-        let _: IgnoredAny = visit.api.send(Method::PATCH, &format!("/api/v1/registries/{id}"), &fields).await?;
+        visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
     }
     Ok(())
 }
@@ -86,7 +83,7 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{V4}/registries/{id}/cache")).await?;
+    visit.api.call(v4::PURGE_REGISTRY.id(id)).await?;
     visit.done(&address(id), format!("The cache of “{name}” was purged."))
 }
 
@@ -104,6 +101,6 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{V4}/registries/{id}")).await?;
+    visit.api.call(v4::DELETE_REGISTRY.id(id)).await?;
     visit.done("/ui/registries", format!("“{name}” was deleted."))
 }

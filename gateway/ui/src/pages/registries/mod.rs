@@ -1,12 +1,4 @@
 //! A registry: which upstreams it asks, and whether they answer.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `mod.rs` | the page of a registry, and the order of its upstreams |
-//! | `create` | a new registry, with the public upstreams that were chosen |
-//! | `edit` | the name and access of a registry; purging and deleting it |
-//! | `clients` | the commands and files that set up each client |
-//! | `warm_up` | images that are downloaded before a client pulls them |
 
 mod clients;
 mod create;
@@ -18,16 +10,14 @@ use axum::Router;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{
-    FullRegistry, FullUpstream, LinkPosition, Refusals, RegistryUpstream, Rule, Savings, ScheduledWarmUp,
+use roadstead_api::{
+    FullRegistry, GroupName, GroupQuery, LinkPosition, RegistryUpstream, Rule, SavingsQuery, ScheduledWarmUp,
+    TrafficFilter, v1, v4,
 };
-use serde::de::IgnoredAny;
 
 use self::clients::Clients;
 use super::upstream_health::UpstreamHealth;
 use super::upstreams::RuleText;
-use crate::api::V4;
 use crate::components::Sign;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -102,12 +92,9 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let all = visit.registries().await?;
     let registry = all.iter().find(|registry| registry.common.id == id).ok_or_else(PageError::not_found)?;
     let order = places(&visit, registry).await?;
-    let of_registry = Fields::default().with("registry_id", id);
-    let pulls = visit
-        .api
-        .get::<Savings>(&of_registry.link("/api/v1/traffic/savings"))
-        .await
-        .map_or(0, |saved| saved.total.pulls);
+    let filter = TrafficFilter { registry_id: Some(id), ..TrafficFilter::default() };
+    let query = SavingsQuery { filter, ..SavingsQuery::default() };
+    let pulls = visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map_or(0, |saved| saved.total.pulls);
     let mut remark = registry.common.description.as_deref().map(format::sentence).into_iter().collect::<Vec<_>>();
     remark.extend((pulls > 0).then(|| format!("{} in 30 days.", counted(pulls, "pull"))));
     remark.push(if registry.needs_token { "Pulls need a token." } else { "Pulls need no token." }.to_owned());
@@ -118,7 +105,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         may_change: visit.may_change(registry.common.group_id),
         headline: headline(&registry.common.name, &order),
         remark: remark.join(" "),
-        rules: rule_rows(&visit, of_registry, &order).await,
+        rules: rule_rows(&visit, id, &order).await,
         order,
         warm_up: warm_up::scheduled(&visit, id).await?,
         clients: Clients::of(&visit, registry),
@@ -128,8 +115,8 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 
 async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
     let link_of = |id: u64| registry.registry_upstreams.iter().find(|link| link.upstream_id == id);
-    let of_its_group = Fields::default().with("group_id", registry.common.group_id);
-    let mut upstreams: Vec<FullUpstream> = visit.api.list("/api/v1/upstreams", of_its_group).await?;
+    let of_its_group = GroupQuery { group_id: Some(GroupName::Id(registry.common.group_id)) };
+    let mut upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
     upstreams.retain(|upstream| link_of(upstream.common.id).is_some());
     let place = |health: UpstreamHealth| {
         let link = link_of(health.upstream.common.id)?.clone();
@@ -152,13 +139,14 @@ fn headline(name: &str, order: &[Place]) -> String {
     }
 }
 
-async fn rule_rows(visit: &Visit, query: Fields, order: &[Place]) -> Vec<RuleRow> {
+async fn rule_rows(visit: &Visit, registry: u64, order: &[Place]) -> Vec<RuleRow> {
     let upstreams = || order.iter().map(|place| &place.health.upstream);
     if upstreams().all(|upstream| upstream.rules.is_empty()) {
         return Vec::new();
     }
-    let target = query.with("from", visit.clock.before(7 * DAY)).link("/api/v1/traffic/refusals");
-    let refusals = visit.api.get::<Refusals>(&target).await.map(|refusals| refusals.rules).unwrap_or_default();
+    let filter = TrafficFilter { registry_id: Some(registry), ..TrafficFilter::since(visit.clock.before(7 * DAY)) };
+    let refusals =
+        visit.api.call(v1::SHOW_REFUSALS.fields(&filter)).await.map(|refusals| refusals.rules).unwrap_or_default();
     let mut rows = Vec::new();
     for upstream in upstreams() {
         for rule in &upstream.rules {
@@ -180,7 +168,7 @@ async fn rule_rows(visit: &Visit, query: Fields, order: &[Place]) -> Vec<RuleRow
 async fn move_upstream(visit: Visit, Path(id): Path<u64>) -> Result {
     let link: u64 = visit.form.parsed("link").ok_or_else(PageError::not_found)?;
     let position = LinkPosition { position: visit.form.parsed("position").unwrap_or_default() };
-    let _: IgnoredAny = visit.api.send(Method::PATCH, &format!("{V4}/registry_upstreams/{link}"), &position).await?;
+    visit.api.call(v4::MOVE_LINK.id(link).fields(&position)).await?;
     let next = match visit.form.parsed::<u32>("from") {
         Some(from) => Fields::default().with("moved", link).with("from", from),
         None => Fields::default(),

@@ -5,31 +5,23 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
 use futures::stream;
-use http::Method;
-use roadstead_gateway::api::{
-    FullRegistry, ScheduledWarmUp, ScheduledWarmUpFields, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmedImage,
-};
-use serde::de::IgnoredAny;
+use roadstead_api::{FullRegistry, ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
 
 use super::address;
 use crate::components::{Form, ImageName, Prose, Sign};
 use crate::error::{Result, optional};
 use crate::fields::Fields;
 use crate::format;
-use crate::progress::{self, Lines};
+use crate::progress::{self};
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
     Router::new().route("/ui/registries/{id}/warm-up", get(show).post(submit))
 }
 
-fn path(id: u64) -> String {
-    format!("/api/v1/registries/{id}/warm_up")
-}
-
 pub async fn scheduled(visit: &Visit, id: u64) -> Result<Option<ScheduledWarmUp>> {
-    let warm_up: Option<Option<ScheduledWarmUp>> = optional(visit.api.get(&path(id)).await)?;
-    Ok(warm_up.flatten().filter(|warm_up| !warm_up.images.is_empty()))
+    let warm_up = optional(visit.api.call(v1::SHOW_WARM_UP.id(id)).await)?;
+    Ok(warm_up.filter(|warm_up| !warm_up.images.is_empty()))
 }
 
 #[derive(Template)]
@@ -88,18 +80,18 @@ async fn carry_out(visit: &Visit, id: u64) -> Result {
     };
     match form.text("action") {
         "stop" => {
-            visit.api.delete(&path(id)).await?;
+            visit.api.call(v1::DELETE_WARM_UP.id(id)).await?;
             visit.done(&address(id), "No images are downloaded regularly any more.")
         }
         "schedule" => {
-            let fields = ScheduledWarmUpFields { warm_up, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };
-            let _: IgnoredAny = visit.api.send(Method::PUT, &path(id), &fields).await?;
+            let fields = WarmUpSpec { warm_up, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };
+            visit.api.call(v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
             visit.done(&address(id), "The warm-up was saved.")
         }
         _ => {
-            let lines = Lines::new(visit.api.start(Method::POST, &path(id), &warm_up).await?);
+            let lines = visit.api.lines(v1::WARM_UP.id(id).fields(&warm_up)).await?;
             let results = stream::unfold(lines, |mut lines| async move {
-                let image: WarmedImage = lines.next().await?;
+                let image: WarmedImage = lines.next().await.ok()??;
                 // A line break keeps proxies from closing a connection that is idle until the next result.
                 let has_ended = image.is_complete || image.error.is_some();
                 Some((if has_ended { Finished(image).to_string() } else { "\n".to_owned() }, lines))

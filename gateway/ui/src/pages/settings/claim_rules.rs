@@ -6,8 +6,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{ClaimRule, ClaimRuleFields, IdentityProviderKind};
+use roadstead_api::{ClaimRule, ClaimRuleFields, IdentityProviderKind, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::grant::{self, Groups, ROLES};
@@ -17,8 +16,6 @@ use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format;
 use crate::visit::Visit;
-
-const API: &str = "/api/v1/claim_rules";
 
 pub fn routes() -> Router {
     Router::new()
@@ -65,7 +62,7 @@ async fn page(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> 
 }
 
 async fn read(visit: &Visit, id: u64) -> Result<ClaimRuleFields> {
-    Ok(visit.api.get::<ClaimRule>(&format!("{API}/{id}")).await?.settings)
+    Ok(visit.api.call(v1::SHOW_CLAIM_RULE.id(id)).await?.settings)
 }
 
 fn write_claims(claims: &BTreeMap<String, String>) -> Vec<String> {
@@ -119,8 +116,8 @@ async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result<ClaimR
     let (group_id, role) = grant::of_form(visit)?;
     let fields = ClaimRuleFields { provider_id, claims: parse_claims(&visit.form.lines("claims"))?, group_id, role };
     match id {
-        Some(id) => visit.api.send(Method::PUT, &format!("{API}/{id}"), &fields).await,
-        None => visit.api.send(Method::POST, API, &fields).await,
+        Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await,
+        None => visit.api.call(v1::CREATE_CLAIM_RULE.fields(&fields)).await,
     }
 }
 
@@ -138,7 +135,7 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{API}/{id}")).await?;
+    visit.api.call(v1::DELETE_CLAIM_RULE.id(id)).await?;
     visit.done(&back, format!("The rule for {claims} is deleted."))
 }
 

@@ -3,11 +3,11 @@
 use askama::Template;
 use axum::Router;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{
-    CleanupPolicy, CleanupPolicyFields, CleanupStatus, DeletedImage, FullUpstream, Group, Unused,
+use roadstead_api::{
+    CleanupPolicy, CleanupPolicySpec, CleanupStatus, DeletedImage, FullUpstream, Group, GroupName, Unused, v1, v4,
 };
-use roadstead_proto::domain::cleanup::CleanupSettings;
+use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
+use serde_json::json;
 
 use super::frame::{CLEANUP, Headline};
 use super::grant::Groups;
@@ -57,8 +57,8 @@ async fn read_group(visit: &Visit) -> Result<Group> {
     groups.find(|group| group.path == wanted || group.id.to_string() == wanted).ok_or_else(PageError::not_found)
 }
 
-fn api_path(group: &Group) -> String {
-    format!("/api/v4/groups/{}/-/virtual_registries/cleanup/policy", group.id)
+async fn read_policy(visit: &Visit, group: &Group) -> Result<Option<CleanupPolicy>> {
+    optional(visit.api.call(v4::SHOW_CLEANUP_POLICY.id(GroupName::Id(group.id))).await)
 }
 
 fn address(group: &Group) -> String {
@@ -67,7 +67,7 @@ fn address(group: &Group) -> String {
 
 async fn show(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
-    let policy: Option<CleanupPolicy> = optional(visit.api.get(&api_path(&group)).await)?;
+    let policy = read_policy(&visit, &group).await?;
     let defaults = CleanupSettings::default();
     let values = match &policy {
         Some(policy) => Fields::default()
@@ -87,7 +87,8 @@ async fn show(visit: Visit) -> Result {
 
 async fn page(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
     let query = Fields::default().with("group_id", group.id).with("days", visit.query.text("days"));
-    let unused = visit.api.get::<Unused>(&query.link("/api/v1/storage/unused")).await;
+    let fields = json!({ "group_id": group.id, "days": query.optional("days") });
+    let unused = visit.api.call(v1::SHOW_UNUSED.unchecked_fields(fields)).await;
     let mut preview = Form::new(query.with("group", &group.path));
     match &unused {
         Ok(unused) => preview.values = preview.values.with("days", unused.days),
@@ -145,19 +146,18 @@ fn verdict(unused: &Unused) -> String {
 
 async fn save(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
-    let path = api_path(&group);
-    let policy: Option<CleanupPolicy> = optional(visit.api.get(&path).await)?;
+    let policy = read_policy(&visit, &group).await?;
     let form = &visit.form;
     // The API refuses zero, and names the allowed values.
-    let fields = CleanupPolicyFields {
+    let fields = CleanupPolicySpec {
         enabled: Some(form.has("enabled")),
         keep_n_days_after_download: Some(form.parsed(KEEP).unwrap_or(0)),
         cadence: Some(form.parsed("cadence").unwrap_or(0)),
         notify_on_success: Some(form.has("notify_on_success")),
         notify_on_failure: Some(form.has("notify_on_failure")),
     };
-    let method = if policy.is_some() { Method::PATCH } else { Method::POST };
-    match visit.api.send::<CleanupPolicy>(method, &path, &fields).await {
+    let endpoint = if policy.is_some() { v4::UPDATE_CLEANUP_POLICY } else { v4::CREATE_CLEANUP_POLICY };
+    match visit.api.call(endpoint.id(GroupName::Id(group.id)).fields(&fields)).await {
         Ok(_) => visit.done(&address(&group), "The cleanup policy is saved."),
         Err(error) => page(&visit, &group, policy, &Form::refused(form, error)?).await,
     }
@@ -178,14 +178,14 @@ async fn delete(visit: Visit) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&api_path(&group)).await?;
+    visit.api.call(v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(group.id))).await?;
     visit.done(&address(&group), "The cleanup policy is deleted.")
 }
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::Time;
-    use roadstead_proto::domain::time::Timestamp;
+    use roadstead_api::Time;
+    use roadstead_proto::time::Timestamp;
 
     use super::*;
 

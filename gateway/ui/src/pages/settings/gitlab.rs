@@ -3,8 +3,7 @@
 use askama::Template;
 use axum::Router;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{GitLab, GitLabChange, GitLabFields, ProjectRule};
+use roadstead_api::{GitLab, GitLabChange, GitLabFields, ProjectRule, v1};
 
 use super::frame::{GITLAB, Headline};
 use super::grant::{self, Groups, ROLES};
@@ -13,8 +12,6 @@ use crate::error::{PageError, RULES_CONFLICT, Result, optional};
 use crate::fields::Fields;
 use crate::format::counted;
 use crate::visit::Visit;
-
-const API: &str = "/api/v1/gitlab";
 
 pub fn routes() -> Router {
     Router::new()
@@ -36,13 +33,13 @@ struct GitLabPage<'a> {
 }
 
 async fn read(visit: &Visit) -> Result<GitLabChange> {
-    let GitLab { settings, updated_at } = visit.api.get(API).await?;
+    let GitLab { settings, updated_at } = visit.api.call(v1::SHOW_GITLAB).await?;
     Ok(GitLabChange { settings, if_updated_at: Some(updated_at) })
 }
 
 /// Replaces the settings, unless the instance has changed since it was read.
 async fn write(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
-    match visit.api.send::<GitLab>(Method::PUT, API, change).await {
+    match visit.api.call(v1::REPLACE_GITLAB.fields(change)).await {
         Ok(_) => visit.done(GITLAB.path, notice),
         Err(error) if error.is_conflict() => visit.done(GITLAB.path, RULES_CONFLICT),
         Err(error) => Err(error),
@@ -157,7 +154,7 @@ async fn delete(visit: Visit) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(API).await?;
+    visit.api.call(v1::DELETE_GITLAB).await?;
     visit.done(GITLAB.path, format!("Job tokens of {url} are no longer accepted."))
 }
 

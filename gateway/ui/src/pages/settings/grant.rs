@@ -1,6 +1,6 @@
 //! The group and the role that a token or a rule gives.
 
-use roadstead_gateway::api::{Group, GroupName, Role};
+use roadstead_api::{Group, GroupName, Role};
 
 use crate::error::{PageError, Result};
 use crate::visit::Visit;

@@ -4,18 +4,15 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{Group, GroupFields, Token};
+use roadstead_api::{Group, GroupFields, GroupName, Token, v1};
 
 use super::frame::{GROUPS, Headline};
 use super::grant::Groups;
+use crate::api::List;
 use crate::components::{Excerpt, Form, Question};
 use crate::error::{PageError, Result};
-use crate::fields::Fields;
 use crate::format::{self, counted};
 use crate::visit::Visit;
-
-const API: &str = "/api/v1/groups";
 
 pub fn routes() -> Router {
     Router::new().route(GROUPS.path, get(show).post(create)).route("/ui/settings/groups/{id}/delete", post(delete))
@@ -44,11 +41,11 @@ async fn show(visit: Visit) -> Result {
 }
 
 async fn list(visit: &Visit, form: &Form) -> Result {
-    let list = visit.api.long_list::<Group>(API, Fields::default()).await?;
+    let list = List::read(&visit.api, v1::LIST_GROUPS).await?;
     let registries = visit.registries().await?;
     let upstreams = visit.upstreams().await?;
     let tokens: Vec<Token> =
-        if visit.is_admin() { visit.api.list("/api/v1/tokens", Fields::default()).await? } else { Vec::new() };
+        if visit.is_admin() { visit.list(v1::LIST_TOKENS.unfiltered()).await? } else { Vec::new() };
     let rows = Excerpt::page(GROUPS.path, &visit.query, "groups", list.total);
     let shown = list.rows(&visit.api, rows.range()).await?;
     let all = Groups(list.entries);
@@ -85,7 +82,7 @@ fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
 
 async fn create(visit: Visit) -> Result {
     let fields = GroupFields { path: visit.form.text("path").to_owned() };
-    match visit.api.send::<Group>(Method::POST, API, &fields).await {
+    match visit.api.call(v1::CREATE_GROUP.fields(&fields)).await {
         Ok(group) => visit.done(
             GROUPS.path,
             format!("The group “{}” is created. Its members need a token or a claim rule.", group.path),
@@ -98,8 +95,7 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if !visit.is_admin() {
         return GROUPS.denied(&visit, "Deleting a group");
     }
-    let path = format!("{API}/{id}");
-    let group: Group = visit.api.get(&path).await?;
+    let group = visit.api.call(v1::SHOW_GROUP.id(GroupName::Id(id))).await?;
     let question = Question {
         title: format!("Delete the group “{}”?", group.path),
         consequence: "Its cleanup policy is deleted with it. A new group can have the same path, but gets another ID."
@@ -111,7 +107,7 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&path).await.map_err(|error| match error.field.as_deref() {
+    visit.api.call(v1::DELETE_GROUP.id(GroupName::Id(id))).await.map_err(|error| match error.field.as_deref() {
         Some("group") => PageError::new(error.status, format!("the group “{}” {}", group.path, error.message)),
         _ => error,
     })?;
@@ -120,7 +116,7 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::Time;
+    use roadstead_api::Time;
 
     use super::*;
 

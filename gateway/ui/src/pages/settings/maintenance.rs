@@ -4,17 +4,13 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{Resealed, Secrets, SigningKey};
-use serde_json::json;
+use roadstead_api::{Resealed, Secrets, SigningKey, v1};
 
 use super::frame::{Headline, MAINTENANCE};
 use crate::components::{Excerpt, Question, Sign, State, Unavailable};
 use crate::error::Result;
 use crate::format::{self, counted};
 use crate::visit::Visit;
-
-const SIGNING_KEYS: &str = "/api/v1/signing_keys";
 
 pub fn routes() -> Router {
     Router::new()
@@ -38,8 +34,8 @@ async fn show(visit: Visit) -> Result {
     if !visit.is_admin() {
         return MAINTENANCE.denied(&visit, "Maintenance of the store and of the keys");
     }
-    let secrets: Secrets = visit.api.get("/api/v1/secrets").await?;
-    let keys = visit.api.get::<Vec<SigningKey>>(SIGNING_KEYS).await;
+    let secrets = visit.api.call(v1::SHOW_SECRETS).await?;
+    let keys = visit.api.call(v1::LIST_SIGNING_KEYS).await;
     let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
     let rows = Excerpt::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
     MAINTENANCE.page(&visit, &MaintenancePage { visit: &visit, headline: headline(&secrets), secrets, keys, rows })
@@ -62,7 +58,7 @@ fn headline(secrets: &Secrets) -> Headline {
 }
 
 async fn add_key(visit: Visit) -> Result {
-    let key: SigningKey = visit.api.send(Method::POST, SIGNING_KEYS, &json!({})).await?;
+    let key = visit.api.call(v1::CREATE_SIGNING_KEY).await?;
     visit.done(MAINTENANCE.path, format!("Signing key {} is added, and signs from now on.", key.id))
 }
 
@@ -79,12 +75,12 @@ async fn retire_key(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{SIGNING_KEYS}/{id}")).await?;
+    visit.api.call(v1::RETIRE_SIGNING_KEY.id(id)).await?;
     visit.done(MAINTENANCE.path, format!("Signing key {id} is retired."))
 }
 
 async fn reseal(visit: Visit) -> Result {
-    let Resealed { resealed, left } = visit.api.send(Method::POST, "/api/v1/secrets/reseal", &json!({})).await?;
+    let Resealed { resealed, left } = visit.api.call(v1::RESEAL_SECRETS).await?;
     let next = match left {
         0 => "Once every gateway has the new key first in its key file, the old key can be removed.".to_owned(),
         _ => format!(
@@ -99,7 +95,7 @@ async fn reseal(visit: Visit) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::SealedUnder;
+    use roadstead_api::SealedUnder;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{ClaimRule, IdentityProvider, IdentityProviderFields, IdentityProviderKind};
+use roadstead_api::endpoints::Endpoint;
+use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderFields, IdentityProviderKind, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::grant::Groups;
@@ -15,7 +15,6 @@ use crate::fields::Fields;
 use crate::format::counted;
 use crate::visit::Visit;
 
-const API: &str = "/api/v1/identity_providers";
 const SUBJECT: &str = "Seeing and changing identity providers";
 const KINDS: &[(&str, &str)] = &[
     ("gitlab", "GitLab CI"),
@@ -36,11 +35,11 @@ pub fn address(id: u64) -> String {
 }
 
 pub async fn read(visit: &Visit, id: u64) -> Result<IdentityProvider> {
-    visit.api.get(&format!("{API}/{id}")).await
+    visit.api.call(v1::SHOW_IDENTITY_PROVIDER.id(id)).await
 }
 
 async fn read_rules(visit: &Visit) -> Result<Vec<ClaimRule>> {
-    visit.api.get("/api/v1/claim_rules").await
+    visit.api.call(v1::LIST_CLAIM_RULES).await
 }
 
 fn count_rules(rules: &[ClaimRule], provider: u64) -> u64 {
@@ -83,7 +82,7 @@ async fn show_all(visit: Visit) -> Result {
 
 async fn list(visit: &Visit, form: &Form) -> Result {
     let rules = read_rules(visit).await?;
-    let providers: Vec<IdentityProvider> = visit.api.get(API).await?;
+    let providers = visit.api.call(v1::LIST_IDENTITY_PROVIDERS).await?;
     let row = |IdentityProvider { id, settings, .. }| ProviderRow {
         id,
         name: settings.name,
@@ -141,7 +140,10 @@ async fn one(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result 
     )
 }
 
-async fn send(visit: &Visit, method: Method, path: &str) -> Result<IdentityProvider> {
+async fn send(
+    visit: &Visit,
+    endpoint: Endpoint<(), IdentityProviderFields, IdentityProvider>,
+) -> Result<IdentityProvider> {
     let form = &visit.form;
     let kind = IdentityProviderKind::ALL.iter().find(|kind| kind.name() == form.text("kind"));
     let fields = IdentityProviderFields {
@@ -151,18 +153,18 @@ async fn send(visit: &Visit, method: Method, path: &str) -> Result<IdentityProvi
         audience: form.text("audience").to_owned(),
         jwks_url: form.optional("jwks_url"),
     };
-    visit.api.send(method, path, &fields).await
+    visit.api.call(endpoint.fields(&fields)).await
 }
 
 async fn create(visit: Visit) -> Result {
-    match send(&visit, Method::POST, API).await {
+    match send(&visit, v1::CREATE_IDENTITY_PROVIDER).await {
         Ok(provider) => visit.done(&address(provider.id), format!("“{}” is added.", provider.settings.name)),
         Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
     }
 }
 
 async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
-    match send(&visit, Method::PUT, &format!("{API}/{id}")).await {
+    match send(&visit, v1::REPLACE_IDENTITY_PROVIDER.id(id)).await {
         Ok(provider) => visit.done(&address(id), format!("“{}” is saved.", provider.settings.name)),
         Err(error) => {
             let form = Form::refused(&visit.form, error)?;
@@ -190,7 +192,7 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{API}/{id}")).await?;
+    visit.api.call(v1::DELETE_IDENTITY_PROVIDER.id(id)).await?;
     visit.done(PROVIDERS.path, format!("“{name}” is deleted."))
 }
 

@@ -4,17 +4,16 @@ use askama::Template;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use http::Method;
 use http::header::SET_COOKIE;
+use roadstead_api::{GroupName, GroupQuery, NewToken, Token, TokenSpec, v1};
 use roadstead_gateway::Backend;
-use roadstead_gateway::api::{LoginToken, NewToken, Token, TokenFields};
-use roadstead_proto::domain::principal::ADMIN_TOKEN_NAME;
-use roadstead_proto::domain::secret::Secret;
-use roadstead_proto::domain::time::Timestamp;
-use serde_json::json;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
+use roadstead_proto::time::Timestamp;
 
 use super::frame::{Headline, TOKENS};
 use super::grant::{self, Groups, ROLES};
+use crate::api::List;
 use crate::components::{Command, Excerpt, Form, Question, Sign, State};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -22,7 +21,6 @@ use crate::format::{DAY, counted, timestamp};
 use crate::sign_in::session_cookie;
 use crate::visit::Visit;
 
-const API: &str = "/api/v1/tokens";
 const DAYS_DEFAULT: u32 = 90;
 const WARNING_DAYS: u32 = 14;
 
@@ -88,8 +86,8 @@ async fn show(visit: Visit) -> Result {
 }
 
 async fn list(visit: &Visit, form: &Form) -> Result {
-    let query = Fields::default().with("group_id", visit.query.text("group"));
-    let mut all = visit.api.long_list::<Token>(API, query).await?;
+    let query = GroupQuery { group_id: visit.query.optional("group").as_deref().map(GroupName::from) };
+    let mut all = List::read(&visit.api, v1::LIST_TOKENS.fields(&query)).await?;
     let now = visit.clock.now;
     all.entries.sort_by_cached_key(|token| (!expires_soon(token, now), token.name.clone()));
     let headline = if all.is_complete() {
@@ -152,7 +150,7 @@ async fn send(visit: &Visit) -> Result<NewToken> {
     if days.is_none() && visit.form.has("days") {
         return Err(PageError::field("days", "must be 1 to 65,535, or empty"));
     }
-    let fields = TokenFields {
+    let fields = TokenSpec {
         name: visit.form.text("name").to_owned(),
         group_id,
         role,
@@ -160,18 +158,17 @@ async fn send(visit: &Visit) -> Result<NewToken> {
         expires_in_seconds: days.map(|days| i64::from(days) * 86_400),
         token: None,
     };
-    visit.api.send(Method::POST, API, &fields).await
+    visit.api.call(v1::CREATE_TOKEN.fields(&fields)).await
 }
 
 async fn create_login(visit: Visit) -> Result {
-    let login: LoginToken = visit.api.send(Method::POST, "/api/v1/login_tokens", &json!({})).await?;
+    let login = visit.api.call(v1::CREATE_LOGIN_TOKEN).await?;
     let text = format!("This password is valid until {}.", visit.clock.format(timestamp(&login.expires_at), "%H:%M"));
     value_page(&visit, Headline::new(text, "It pulls what you may pull, and changes nothing."), &login.token)
 }
 
 async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
-    let path = format!("{API}/{id}");
-    let token: Token = visit.api.get(&path).await?;
+    let token = visit.api.call(v1::SHOW_TOKEN.id(id)).await?;
     let is_own = visit.caller.token_id == Some(id);
     let last_use = match &token.last_used_at {
         _ if is_own => "You are signed in with it, and need another token to sign in again.".to_owned(),
@@ -188,7 +185,7 @@ async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&path).await?;
+    visit.api.call(v1::REVOKE_TOKEN.id(id)).await?;
     visit.done(TOKENS.path, format!("The token “{}” is revoked.", token.name))
 }
 
@@ -208,7 +205,7 @@ async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> 
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    let new: NewToken = visit.api.send(Method::POST, "/api/v1/admin_token", &json!({})).await?;
+    let new = visit.api.call(v1::ROTATE_ADMIN_TOKEN).await?;
     // The session's token may be invalid from here on, so the API is not called again.
     let detail = "Its value is not shown again. Write it to the file or the secret that holds the previous one: Roadstead does not change those.";
     let mut page = value_page(&visit, Headline::new("The admin token is replaced. Copy it now.", detail), &new.token)?;
@@ -222,7 +219,7 @@ async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> 
 
 #[cfg(test)]
 mod tests {
-    use roadstead_gateway::api::{Role, Time};
+    use roadstead_api::{Role, Time};
 
     use super::*;
 

@@ -4,9 +4,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use http::Method;
-use roadstead_gateway::api::{FullRegistry, LinkFields, SharedLinkFields};
-use serde::de::IgnoredAny;
+use roadstead_api::{FullRegistry, GroupName, LinkFields, SharedLinkFields, v1, v4};
 
 use super::connection_test::TestResult;
 use super::settings;
@@ -68,8 +66,8 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.registry(id).await?;
     let form = &visit.form;
     if form.text("action") != "force" {
-        let path = format!("/api/v4/groups/{}/-/virtual_registries/container/upstreams/test", registry.common.group_id);
-        let test = TestResult::run(&visit, &path, &settings::connection(form, None)).await?;
+        let endpoint = v4::TEST_NEW_UPSTREAM.id(GroupName::Id(registry.common.group_id));
+        let test = TestResult::run(&visit, endpoint, &settings::connection(form, None)).await?;
         if visit.is_partial() {
             return test.update(form.text("name"));
         }
@@ -78,9 +76,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
         }
     }
     let created = match settings::fields(form, None) {
-        Ok(fields) => {
-            visit.api.send::<IgnoredAny>(Method::POST, &format!("/api/v1/registries/{id}/upstreams"), &fields).await
-        }
+        Ok(fields) => visit.api.call(v1::CREATE_UPSTREAM.id(id).fields(&fields)).await,
         Err(error) => Err(error),
     };
     match created {
@@ -96,6 +92,6 @@ async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
         common: LinkFields { registry_id, upstream_id },
         open_shared_upstreams: visit.form.parsed("open_shared_upstreams"),
     };
-    let _: IgnoredAny = visit.api.send(Method::POST, "/api/v1/registry_upstreams", &fields).await?;
+    visit.api.call(v1::CREATE_LINK.fields(&fields)).await?;
     visit.done(&format!("/ui/registries/{registry_id}"), "The upstream was added, and is asked last.")
 }

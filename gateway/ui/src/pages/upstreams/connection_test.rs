@@ -2,8 +2,9 @@
 
 use askama::Template;
 use axum::response::{Html, IntoResponse as _};
-use http::{Method, StatusCode};
-use roadstead_gateway::api::{ConnectionFields, ConnectionTest, ConnectionTestFields};
+use http::StatusCode;
+use roadstead_api::endpoints::Endpoint;
+use roadstead_api::{ConnectionFields, ConnectionTest, ConnectionTestFields};
 
 use crate::components::{Form, Prose, Sign};
 use crate::error::{PageError, Result};
@@ -49,10 +50,14 @@ struct TestUpdate<'a> {
 }
 
 impl TestResult {
-    pub async fn run(visit: &Visit, path: &str, connection: &ConnectionFields) -> Result<Self> {
+    pub async fn run(
+        visit: &Visit,
+        endpoint: Endpoint<(), ConnectionTestFields, ConnectionTest>,
+        connection: &ConnectionFields,
+    ) -> Result<Self> {
         let token_host = Some(visit.form.text("token_host").to_owned());
         let fields = ConnectionTestFields { connection: connection.clone(), token_host };
-        let error = match visit.api.send::<ConnectionTest>(Method::POST, path, &fields).await {
+        let error = match visit.api.call(endpoint.fields(&fields)).await {
             Ok(test) => test.result.map(|text| text.trim_start_matches("Error: ").to_owned()),
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),
         };

@@ -1,14 +1,4 @@
 //! An upstream: whether its connection works, and its settings.
-//!
-//! | file | what it decides or holds |
-//! |---|---|
-//! | `mod.rs` | the list of upstreams and the page of one; when saving needs a test |
-//! | `add` | a new upstream for a registry, or one that exists |
-//! | `settings` | the form's values from an upstream, and the fields of the API from the form (pure) |
-//! | `connection_test` | runs the test, and tells its result in steps |
-//! | `pull_limit` | what is left of the upstream's pull limit, and which accounts used it |
-//! | `rules` | adds and deletes rules |
-//! | `remove` | removes an upstream from a registry, purges its cache, deletes it |
 
 mod add;
 mod connection_test;
@@ -21,18 +11,15 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
-use http::Method;
-use roadstead_gateway::api::{FullRegistry, FullUpstream};
-use serde::de::IgnoredAny;
+use roadstead_api::{FullRegistry, FullUpstream, v1, v4};
 
 use self::connection_test::TestResult;
 use self::pull_limit::PullLimitSection;
 pub use self::rules::RuleText;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
-use crate::api::V4;
+use crate::api::List;
 use crate::components::{Excerpt, Form, Prose};
 use crate::error::{PageError, Result};
-use crate::fields::Fields;
 use crate::format;
 use crate::visit::Visit;
 
@@ -61,7 +48,7 @@ struct UpstreamList {
 }
 
 async fn list(visit: Visit) -> Result {
-    let mut all = visit.api.long_list::<FullUpstream>("/api/v1/upstreams", Fields::default()).await?;
+    let mut all = List::read(&visit.api, v1::LIST_UPSTREAMS.unfiltered()).await?;
     all.entries.sort_by_key(|upstream| upstream.failure.is_none());
     let failing = all.entries.iter().filter(|upstream| upstream.failure.is_some()).count();
     let rows = Excerpt::page("/ui/upstreams", &visit.query, "page", all.total);
@@ -132,7 +119,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let connection = settings::connection(form, Some(&upstream));
     let action = form.text("action");
     if action == "test" || visit.is_partial() || (action == "save" && connection != Default::default()) {
-        let test = TestResult::run(&visit, &format!("{V4}/upstreams/{id}/test"), &connection).await?;
+        let test = TestResult::run(&visit, v4::TEST_UPSTREAM.id(id), &connection).await?;
         if visit.is_partial() {
             return test.update(form.text("name"));
         }
@@ -141,7 +128,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
         }
     }
     let saved = match settings::fields(form, Some(&upstream)) {
-        Ok(fields) => visit.api.send::<IgnoredAny>(Method::PATCH, &format!("/api/v1/upstreams/{id}"), &fields).await,
+        Ok(fields) => visit.api.call(v1::UPDATE_UPSTREAM.id(id).fields(&fields)).await,
         Err(error) => Err(error),
     };
     match saved {

@@ -1,9 +1,8 @@
 //! What is left of the pull limit of an upstream, and which accounts used it.
 
 use askama::Template;
-use roadstead_gateway::api::{FullUpstream, ManifestDownloads, PullLimitUse};
+use roadstead_api::{FullUpstream, ManifestDownloads, TrafficFilter, v1};
 
-use crate::fields::Fields;
 use crate::format;
 use crate::pages::upstream_health::PullsLeft;
 use crate::visit::Visit;
@@ -24,8 +23,9 @@ impl PullLimitSection {
     /// `None` if the upstream reports no limit.
     pub async fn read(visit: &Visit, upstream: &FullUpstream) -> Option<Self> {
         let left = PullsLeft::new(upstream.pull_limit.as_ref()?, visit.clock);
-        let target = Fields::default().with("upstream_id", upstream.common.id).link("/api/v1/traffic/pull_limit");
-        let mut accounts = visit.api.get::<PullLimitUse>(&target).await.map(|used| used.accounts).unwrap_or_default();
+        let filter = TrafficFilter { upstream_id: Some(upstream.common.id), ..TrafficFilter::default() };
+        let used = visit.api.call(v1::SHOW_PULL_LIMIT_USE.fields(&filter)).await;
+        let mut accounts = used.map(|used| used.accounts).unwrap_or_default();
         accounts.truncate(ACCOUNTS_SHOWN);
         Some(Self { left, accounts })
     }

@@ -3,10 +3,9 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::post;
-use roadstead_gateway::api::Storage;
+use roadstead_api::{GroupName, StorageQuery, v1, v4};
 
 use super::address;
-use crate::api::V4;
 use crate::components::Question;
 use crate::error::{PageError, Result};
 use crate::format;
@@ -37,14 +36,15 @@ async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{V4}/registry_upstreams/{}", link.id)).await?;
+    visit.api.call(v4::DELETE_LINK.id(link.id)).await?;
     visit.done(&format!("/ui/registries/{}", registry.common.id), format!("“{name}” was removed."))
 }
 
 async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?.common;
     visit.check_may_change(upstream.group_id)?;
-    let storage = visit.api.get::<Storage>(&format!("/api/v1/storage?group_id={}", upstream.group_id)).await;
+    let query = StorageQuery { group_id: Some(GroupName::Id(upstream.group_id)), group_by: None };
+    let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await;
     let used = storage.ok().and_then(|storage| storage.uses.into_iter().find(|used| used.upstream_id == Some(id)));
     let freed =
         used.map(|used| format!("This frees {}. ", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
@@ -58,7 +58,7 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{V4}/upstreams/{id}/cache")).await?;
+    visit.api.call(v4::PURGE_UPSTREAM.id(id)).await?;
     visit.done(&address(id), format!("The images of “{}” were purged.", upstream.name))
 }
 
@@ -76,6 +76,6 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
-    visit.api.delete(&format!("{V4}/upstreams/{id}")).await?;
+    visit.api.call(v4::DELETE_UPSTREAM.id(id)).await?;
     visit.done("/ui/upstreams", format!("“{}” was deleted.", upstream.name))
 }

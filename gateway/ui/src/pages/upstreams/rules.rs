@@ -3,15 +3,12 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::post;
-use http::Method;
-use roadstead_gateway::api::{Effect, FullUpstream, Rule, RuleList, RuleTrial};
-use roadstead_proto::domain::rule as domain;
-use serde::de::IgnoredAny;
+use roadstead_api::{Effect, FullUpstream, Rule, RuleList, RuleTrialQuery, v1};
+use roadstead_proto::configuration::rule as domain;
 
 use super::address;
 use crate::components::{ImageName, Question};
 use crate::error::{PageError, RULES_CONFLICT, Result};
-use crate::fields::Fields;
 use crate::format::{counted, sentence};
 use crate::visit::Visit;
 
@@ -76,11 +73,10 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> String {
-    let id = upstream.common.id;
-    let target =
-        Fields::default().with("rule", rule).with("days", 7).link(&format!("/api/v1/upstreams/{id}/rules/trial"));
-    let past = match visit.api.get::<RuleTrial>(&target).await {
-        Ok(trial) if trial.pulls == 0 => "It would have refused no pull of the last 7 days. ".to_owned(),
+    let query = RuleTrialQuery { rule: rule.to_string(), days: Some(7) };
+    let past = match visit.api.call(v1::TRY_RULE.id(upstream.common.id).fields(&query)).await {
+        Ok(trial) if trial.principals == 0 => "It would have refused no pull of the last 7 days. ".to_owned(),
+        Ok(trial) if trial.pulls == 0 => "It would have refused clients that already have the image. ".to_owned(),
         Ok(trial) => format!("It would have refused {} in the last 7 days. ", counted(trial.pulls, "pull")),
         Err(_) => String::new(),
     };
@@ -116,7 +112,7 @@ fn without(rules: &[Rule], text: &str) -> Vec<Rule> {
 async fn save(visit: &Visit, read: &FullUpstream, rules: Vec<Rule>, notice: String) -> Result {
     let id = read.common.id;
     let list = RuleList { rules, if_updated_at: Some(read.common.updated_at.clone()) };
-    match visit.api.send::<IgnoredAny>(Method::PUT, &format!("/api/v1/upstreams/{id}/rules"), &list).await {
+    match visit.api.call(v1::REPLACE_RULES.id(id).fields(&list)).await {
         Ok(_) => visit.done(&address(id), notice),
         Err(error) if error.is_conflict() => visit.done(&address(id), RULES_CONFLICT),
         Err(error) => Err(error),

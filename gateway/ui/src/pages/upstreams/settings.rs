@@ -1,8 +1,9 @@
 //! The form's values from an upstream, and the fields of the API from the form (pure).
 
-use roadstead_gateway::api::{ConnectionFields, FullUpstream, FullUpstreamFields, OnError, OnNotFound, UpstreamFields};
-use roadstead_proto::domain::limits;
-use roadstead_proto::domain::secret::Secret;
+use roadstead_api::spec::{Field, FieldKind, upstream_settings};
+use roadstead_api::{ConnectionFields, FullUpstream, UpstreamSpec};
+use roadstead_proto::configuration::secret::Secret;
+use serde_json::{Map, Value, json};
 
 use crate::components::Form;
 use crate::error::{PageError, Result};
@@ -18,33 +19,44 @@ pub const ON_NOT_FOUND: &[(&str, &str)] = &[
     ("gone", "Stop serving it – deletions apply at once"),
 ];
 
-/// The fields that are folded away.
-pub const MORE_SETTINGS: &[&str] =
-    &["description", "stale_if_error_seconds", "stands_for", "token_host", "ca", "counterparts"];
+/// The settings that the form shows without "More settings".
+const MAIN_SETTINGS: [&str; 3] = ["cache_validity_seconds", "owns", "on_error"];
+/// The one list that is written in one line, with commas.
+const OWNS: &str = "owns";
+
+/// The settings of the form. The rules have a section of their own.
+fn settings() -> impl Iterator<Item = &'static Field> {
+    upstream_settings().filter(|field| !matches!(field.kind, FieldKind::Objects(_)))
+}
+
+/// Whether a field that is folded away has an error.
+pub fn has_folded_error(form: &Form) -> bool {
+    let mut folded = settings().map(|field| field.name.as_str()).filter(|name| !MAIN_SETTINGS.contains(name));
+    folded.any(|name| form.refuses_any(&[name]))
+}
 
 pub fn defaults() -> Fields {
-    Fields::default()
-        .with("validity_seconds", limits::TAG_VALIDITY_DEFAULT.as_secs())
-        .with("stale_if_error_seconds", limits::STALE_IF_ERROR_DEFAULT.as_secs())
+    settings().fold(Fields::default(), |values, field| values.with(&field.name, text(field, &field.default)))
 }
 
 pub fn values(upstream: &FullUpstream) -> Fields {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    Fields::default()
+    let reported = json!(upstream);
+    let values = Fields::default()
         .with("name", &upstream.common.name)
         .with("url", &upstream.common.url)
-        .with("username", text(&upstream.common.username))
-        .with("description", text(&upstream.common.description))
-        .with("validity_seconds", upstream.validity_seconds)
-        .with("stale_if_error_seconds", upstream.stale_if_error_seconds)
-        .with("owns", upstream.owns.join(", "))
-        .with("on_error", upstream.on_error)
-        .with("on_not_found", upstream.on_not_found)
-        .with("stands_for", text(&upstream.stands_for))
-        .with("token_host", text(&upstream.token_host))
-        .with("ca", text(&upstream.ca))
-        .with("hardened", upstream.hardened)
-        .with("counterparts", upstream.counterparts.join("\n"))
+        .with("username", upstream.common.username.as_deref().unwrap_or_default());
+    settings().fold(values, |values, field| values.with(&field.name, text(field, &reported[&field.name])))
+}
+
+fn text(field: &Field, value: &Value) -> String {
+    match field.requested(value) {
+        Value::String(text) => text,
+        Value::Array(texts) => {
+            let separator = if field.name == OWNS { ", " } else { "\n" };
+            texts.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(separator)
+        }
+        other => other.to_string(),
+    }
 }
 
 pub fn password_hint(is_stored: bool) -> &'static str {
@@ -87,35 +99,43 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
     ConnectionFields { url, username: Some(username.unwrap_or_default()), password }
 }
 
-pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<FullUpstreamFields> {
-    let text = |name| Some(form.text(name).to_owned());
-    let seconds = |name| form.parsed(name).map(Some).ok_or_else(|| PageError::field(name, "is not a number"));
-    Ok(FullUpstreamFields {
-        common: UpstreamFields {
-            connection: connection(form, stored),
-            name: text("name"),
-            description: text("description"),
-            cache_validity_hours: None,
-        },
-        validity_seconds: seconds("validity_seconds")?,
-        stale_if_error_seconds: seconds("stale_if_error_seconds")?,
-        on_not_found: OnNotFound::ALL.iter().copied().find(|value| value.name() == form.text("on_not_found")),
-        on_error: OnError::ALL.iter().copied().find(|value| value.name() == form.text("on_error")),
-        rules: None,
-        owns: Some(form.words("owns")),
-        ca: text("ca"),
-        token_host: text("token_host"),
-        // Only changes are sent, because an admin who sends these approves them for other groups.
-        stands_for: text("stands_for")
-            .filter(|_| stored.is_none_or(|old| old.stands_for != form.optional("stands_for"))),
-        hardened: Some(form.has("hardened")).filter(|new| stored.is_none_or(|old| old.hardened != *new)),
-        counterparts: Some(form.lines("counterparts")),
-    })
+/// Only changes are sent: an admin who sends `stands_for` or `hardened` approves them for other groups.
+pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSpec> {
+    let reported = json!(stored);
+    let mut changes = Map::new();
+    for field in settings() {
+        let name = &field.name;
+        let value = match &field.kind {
+            FieldKind::Bool => json!(form.has(name)),
+            FieldKind::Number | FieldKind::Seconds => {
+                json!(form.parsed::<i64>(name).ok_or_else(|| PageError::field(name, "is not a number"))?)
+            }
+            FieldKind::OneOf(names) => json!(names.iter().find(|one| *one == form.text(name))),
+            FieldKind::Texts => json!(if name == OWNS { form.words(name) } else { form.lines(name) }),
+            FieldKind::Text | FieldKind::Objects(_) => json!(form.text(name)),
+        };
+        if stored.is_none() || value != field.requested(&reported[name]) {
+            changes.insert(name.clone(), value);
+        }
+    }
+    let mut spec = UpstreamSpec::from_values(changes).map_err(PageError::internal)?;
+    spec.common.connection = connection(form, stored);
+    spec.common.name = Some(form.text("name").to_owned());
+    Ok(spec)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Saving the form would reset a setting that it lacks.
+    #[test]
+    fn the_form_has_a_control_for_every_setting() {
+        let template = include_str!("../../../templates/upstreams/fields.html");
+        for field in settings() {
+            assert!(template.contains(&format!("(\"{}\", ", field.name)), "fields.html lacks {}", field.name);
+        }
+    }
 
     #[test]
     fn a_typed_password_is_sent_with_the_address_of_its_form() {

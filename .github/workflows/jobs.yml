@@ -1,0 +1,65 @@
+# Runs jobs of `cargo xtask`, each on a machine of its own. tests/xtask/src/jobs.rs has their table.
+name: jobs
+
+on:
+  workflow_call:
+    inputs:
+      selection:
+        description: What `cargo xtask names` takes, such as `long` or `changed BASE`
+        type: string
+        required: true
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: 0
+  RUSTUP_TOOLCHAIN: 1.95.0
+
+jobs:
+  select:
+    runs-on: ubuntu-24.04
+    outputs:
+      names: ${{ steps.select.outputs.names }}
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - id: select
+        env:
+          SELECTION: ${{ inputs.selection }}
+        run: |
+          names=$(xargs cargo xtask names <<<"$SELECTION")
+          echo "names=$names" >>"$GITHUB_OUTPUT"
+
+  run:
+    name: ${{ matrix.job }}
+    needs: select
+    if: needs.select.outputs.names != '[]'
+    strategy:
+      fail-fast: false
+      matrix:
+        job: ${{ fromJSON(needs.select.outputs.names) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    # The checks install Debian's packages, and create namespaces and mounts.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+      # Container engines cannot keep their layers on the overlay file system of a container.
+      volumes: ["/tmp"]
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - name: Prepare
+        run: |
+          git config --global --add safe.directory "$PWD"
+          rustup component add clippy rustfmt
+          curl -fsSL https://micro.mamba.pm/api/micromamba/linux-64/2.3.2 | tar -xj -C /usr/local bin/micromamba
+      - run: cargo xtask "$JOB"
+        env:
+          JOB: ${{ matrix.job }}

@@ -1,0 +1,21 @@
+name: weekly
+
+on:
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  # A change elsewhere, or a new version of a tool, can break these too.
+  guards:
+    uses: ./.github/workflows/jobs.yml
+    with:
+      selection: guards
+
+  long:
+    uses: ./.github/workflows/jobs.yml
+    with:
+      selection: long

@@ -1,0 +1,258 @@
+//! `roadstead adoption` and `roadstead rule try`.
+
+use std::fmt::Write as _;
+
+use roadstead_api::{Adoption, AdoptionCounts, AdoptionQuery, FullRegistry, GroupName, RuleTrial, RuleTrialQuery, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::aligned;
+use roadstead_proto::configuration::rule::Rule;
+
+use crate::error::ClientError;
+use crate::find::number;
+use crate::names::Names;
+use crate::output::{CommandOutput, cell, time};
+use crate::shared_upstreams::own_upstream;
+
+pub(crate) const LONG_ABOUT: &str = "\
+Show how many pulls use hardened images, and which teams and images are left.
+
+Pulls from an upstream count as hardened after `roadstead upstream update NAME --hardened true`. Another image could be replaced if
+that upstream has a repository of the same name with a tag of the same version, or if `--counterparts` names one.";
+
+const INCOMPLETE: &str = "A limit has cut the usage data, so the numbers are too low.\n";
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// How many weeks to cover, up to today
+    #[arg(long, value_name = "NUMBER", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
+    weeks: u32,
+    /// Only the pulls of this group, by its number or path
+    #[arg(long, value_name = "GROUP", conflicts_with = "registry")]
+    group: Option<String>,
+    /// Only the pulls from this registry, by number or name
+    #[arg(long, value_name = "REGISTRY")]
+    registry: Option<String>,
+    /// Most teams and images to list
+    #[arg(long, value_name = "NUMBER", default_value_t = 20)]
+    limit: usize,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum RuleCommand {
+    /// Show which past pulls an additional rule would have refused; changes nothing
+    Try {
+        /// The upstream, by number or name
+        upstream: String,
+        /// The rule, such as 'deny library/python' or 'allow library/alpine:3.*'
+        rule: Rule,
+        /// How many days to cover, up to today
+        #[arg(long, value_name = "NUMBER", default_value_t = 28, value_parser = clap::value_parser!(u32).range(1..))]
+        days: u32,
+        /// Most lines to list
+        #[arg(long, value_name = "NUMBER", default_value_t = 20)]
+        limit: usize,
+    },
+}
+
+pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
+    let registry_id = match &flags.registry {
+        Some(registry) => Some(number::<FullRegistry>(api, registry).await?),
+        None => None,
+    };
+    let group_id = flags.group.as_deref().map(GroupName::from);
+    let query = AdoptionQuery { weeks: Some(flags.weeks.into()), group_id, registry_id, format: None };
+    let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
+    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+    Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))
+}
+
+pub(crate) async fn try_rule(api: &Api, command: RuleCommand) -> Result<CommandOutput, ClientError> {
+    let RuleCommand::Try { upstream, rule, days, limit } = command;
+    let upstream = own_upstream(api, &upstream).await?;
+    let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
+    let request = v1::TRY_RULE.id(upstream.id).fields(&query);
+    let trial = api.call(format!("try the rule at upstream {upstream}"), request).await?;
+    Ok(CommandOutput::new(trial_text(&trial, limit), trial.into_json()))
+}
+
+fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
+    if adoption.hardened_upstreams.is_empty() {
+        return "No upstream of a registry is marked as hardened. Mark one with `roadstead upstream update NAME --hardened true`.\n"
+            .to_owned();
+    }
+    if adoption.total.pulls == 0 {
+        return format!("Nothing was pulled in the last {}.\n", counted(adoption.weeks.len() as u64, "week"));
+    }
+    let mut text = summary(adoption);
+    let weeks = adoption.weeks.iter().map(|week| shares(cell(&week.to), week.counts));
+    let _ = write!(text, "\n{}", aligned(&["WEEK UNTIL", "PULLS", "HARDENED", "COULD BE"], weeks));
+    let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
+    let of_group = |name: String, group| if has_groups { format!("{name} ({})", names.group(group)) } else { name };
+    let teams = adoption.teams.iter().map(|team| {
+        let trend = team.weeks.iter().map(|week| percent(week.hardened_pulls, week.pulls).replace(" %", ""));
+        let mut line = shares(of_group(cell(&team.name), team.group_id), team.total);
+        line.push(trend.collect::<Vec<_>>().join(" "));
+        line
+    });
+    text.push_str(&table(&["TEAM", "PULLS", "HARDENED", "COULD BE", "% HARDENED BY WEEK"], teams, limit));
+    let images = adoption.images.iter().map(|one| {
+        let counterpart = &one.counterpart;
+        let mut teams: Vec<String> = one.teams.iter().take(3).map(cell).collect();
+        teams.extend((one.teams.len() > 3).then(|| format!("and {} more", one.teams.len() - 3)));
+        vec![
+            of_group(image(&one.image, one.tag.as_deref()), one.group_id),
+            format!(
+                "{} at {}",
+                image(&counterpart.image, Some(&counterpart.tag)),
+                names.upstream(counterpart.upstream_id)
+            ),
+            grouped_digits(one.pulls),
+            time(&one.last_pulled_at),
+            teams.join(", "),
+        ]
+    });
+    text + &table(&["IMAGE", "COUNTERPART", "PULLS", "LAST", "TEAMS"], images, limit)
+}
+
+fn summary(adoption: &Adoption) -> String {
+    let AdoptionCounts { pulls, hardened_pulls, replaceable_pulls } = adoption.total;
+    let mut text = format!("{} of pulls use hardened images.", percent(hardened_pulls, pulls));
+    if replaceable_pulls > 0 {
+        let teams = adoption.teams.iter().filter(|team| team.total.replaceable_pulls > 0).count();
+        let (have, are) = if adoption.images.len() == 1 { ("has", "is") } else { ("have", "are") };
+        let _ = write!(
+            text,
+            " Another {} could.\n{} {have} a hardened counterpart and {are} still pulled, by {teams} of {}.",
+            percent(replaceable_pulls, pulls),
+            counted(adoption.images.len() as u64, "image"),
+            counted(adoption.teams.len() as u64, "team"),
+        );
+    }
+    text.push('\n');
+    if adoption.unchecked_images > 0 {
+        let images = counted(adoption.unchecked_images, "image");
+        let _ = writeln!(
+            text,
+            "The search for counterparts of {images} is still running. Run the command again in a minute."
+        );
+    }
+    if adoption.failed_images > 0 {
+        let images = counted(adoption.failed_images, "image");
+        let _ = writeln!(
+            text,
+            "{images} could not be checked: a hardened upstream did not list its tags. See `roadstead upstream list`."
+        );
+    }
+    if !adoption.is_complete {
+        text.push_str(INCOMPLETE);
+    }
+    text
+}
+
+fn trial_text(trial: &RuleTrial, limit: usize) -> String {
+    let days = counted(trial.days, "day");
+    let mut text = if trial.principals == 0 {
+        format!(
+            "It would have refused no pull in the last {days}, of {} in all.\n",
+            grouped_digits(trial.upstream_pulls)
+        )
+    } else if trial.pulls == 0 {
+        let accounts = counted(trial.principals, "account");
+        format!(
+            "It would have refused {accounts} that asked for these images in the last {days} without downloading them.\n"
+        )
+    } else {
+        format!(
+            "It would have refused {} of {} in {} in the last {days}.\n",
+            counted(trial.pulls, "pull"),
+            counted(trial.principals, "account"),
+            counted(trial.teams, "team"),
+        )
+    };
+    if trial.has_other_groups {
+        text.push_str(
+            "Other groups use this upstream too. The rule would apply to them, and only an admin sees their pulls.\n",
+        );
+    }
+    if !trial.is_complete {
+        text.push_str(INCOMPLETE);
+    }
+    let lines = trial.refused.iter().map(|one| {
+        let name = image(&one.image, one.tag.as_deref());
+        vec![cell(&one.by.principal), name, grouped_digits(one.by.pulls), time(&one.by.last_pulled_at)]
+    });
+    text.push_str(&table(&["ACCOUNT", "IMAGE", "PULLS", "LAST"], lines, limit));
+    text + "\nNothing was changed. `roadstead upstream rules` sets the rules.\n"
+}
+
+/// A paragraph with the first lines. Empty if there are none.
+fn table(head: &[&str], lines: impl ExactSizeIterator<Item = Vec<String>>, limit: usize) -> String {
+    let count = lines.len();
+    match count {
+        0 => String::new(),
+        _ if count <= limit => format!("\n{}", aligned(head, lines)),
+        _ => format!("\n{}`--limit {count}` lists all.\n", aligned(head, lines.take(limit))),
+    }
+}
+
+fn shares(name: String, counts: AdoptionCounts) -> Vec<String> {
+    let AdoptionCounts { pulls, hardened_pulls, replaceable_pulls } = counts;
+    vec![name, grouped_digits(pulls), percent(hardened_pulls, pulls), percent(replaceable_pulls, pulls)]
+}
+
+fn image(repository: &str, tag: Option<&str>) -> String {
+    cell(tag.map_or_else(|| format!("{repository} (by digest)"), |tag| format!("{repository}:{tag}")))
+}
+
+/// Rounded, but 0 % and 100 % only if they are exact.
+fn percent(part: u64, whole: u64) -> String {
+    if whole == 0 {
+        return "-".to_owned();
+    }
+    let rounded = (u128::from(part) * 100 + u128::from(whole) / 2) / u128::from(whole);
+    format!("{} %", if part == 0 || part == whole { rounded } else { rounded.clamp(1, 99) })
+}
+
+fn counted(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped_digits(number), if number == 1 { "" } else { "s" })
+}
+
+fn grouped_digits(number: u64) -> String {
+    indicatif::HumanCount(number).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_is_zero_or_all_only_if_that_is_exact() {
+        for (part, whole, expected) in
+            [(0, 0, "-"), (0, 9, "0 %"), (1, 1000, "1 %"), (2, 3, "67 %"), (999, 1000, "99 %"), (9, 9, "100 %")]
+        {
+            assert_eq!(percent(part, whole), expected);
+        }
+    }
+
+    #[test]
+    fn the_first_line_of_a_trial_is_the_answer() {
+        let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
+        let harmful = RuleTrial { pulls: 91_240, principals: 212, teams: 1, ..harmless.clone() };
+        for (trial, expected) in [
+            (harmless, "It would have refused no pull in the last 7 days, of 100,000 in all."),
+            (harmful, "It would have refused 91,240 pulls of 212 accounts in 1 team in the last 7 days."),
+        ] {
+            assert_eq!(trial_text(&trial, 20).lines().next(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn the_summary_says_what_is_missing() {
+        let total = AdoptionCounts { pulls: 2, hardened_pulls: 1, replaceable_pulls: 0 };
+        let text = summary(&Adoption { total, unchecked_images: 2, failed_images: 1, ..Adoption::default() });
+        for part in ["50 % of pulls use hardened images.\n", "of 2 images is still", "1 image could not be", INCOMPLETE]
+        {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Differences of one object, as text and as request fields.
+
+use roadstead_api::spec::{Field, upstream_settings};
+use roadstead_api::{FullUpstream, Rule, UpstreamSpec};
+use roadstead_cli_common::text_forms::shown;
+use roadstead_cli_common::upstream_table::written_value;
+use serde_json::{Map, Value, json};
+
+use super::steps::{Action, Step};
+
+pub(super) struct ObjectDiff {
+    /// Such as `upstream default/hub`.
+    object: String,
+    lines: Vec<String>,
+}
+
+impl ObjectDiff {
+    pub(super) fn new(object: String) -> Self {
+        Self { object, lines: Vec::new() }
+    }
+
+    pub(super) fn add(&mut self, text: &str) {
+        self.lines.push(format!("~ {}: {text}", self.object));
+    }
+
+    /// Returns the desired value if it differs from the current one.
+    pub(super) fn field<T: PartialEq + Clone>(
+        &mut self,
+        name: &str,
+        current: &T,
+        desired: Option<&T>,
+        format: impl Fn(&T) -> String,
+    ) -> Option<T> {
+        let desired = desired.filter(|desired| *desired != current)?;
+        self.add(&format!("{name} {} -> {}", text(&format(current)), text(&format(desired))));
+        Some(desired.clone())
+    }
+
+    pub(super) fn step(self, action: Action) -> Option<Step> {
+        (!self.lines.is_empty()).then_some(Step { action, lines: self.lines })
+    }
+
+    /// Lists the rules that are added, removed, changed and moved.
+    fn rules(&mut self, current: &[Rule], desired: &[Rule]) {
+        let mut left: Vec<(usize, &Rule)> = current.iter().enumerate().collect();
+        let mut last = None;
+        for (index, rule) in desired.iter().enumerate() {
+            let pattern = shown(&rule.to_string());
+            let same = left.iter().position(|(_, other)| *other == rule);
+            let Some(found) = same.or_else(|| left.iter().position(|(_, other)| other.to_string() == rule.to_string()))
+            else {
+                self.add(&format!("rule + {pattern}"));
+                continue;
+            };
+            let (before, previous) = left.remove(found);
+            for (name, current, desired) in
+                [("instead", &previous.instead, &rule.instead), ("reason", &previous.reason, &rule.reason)]
+            {
+                if current != desired {
+                    let [current, desired] = [current, desired].map(|note| text(note.as_deref().unwrap_or_default()));
+                    self.add(&format!("rule {pattern}: {name} {current} -> {desired}"));
+                }
+            }
+            if last.is_some_and(|last| before < last) {
+                self.add(&format!("rule {pattern} is number {}", index + 1));
+            }
+            last = last.max(Some(before));
+        }
+        for (_, rule) in left {
+            self.add(&format!("rule - {}", shown(&rule.to_string())));
+        }
+    }
+}
+
+/// Formats a value for a line. An empty one is shown as `nothing`.
+fn text(value: &str) -> String {
+    if value.is_empty() { "nothing".to_owned() } else { shown(value) }
+}
+
+/// The settings of an upstream that differ, except for its address and credentials.
+pub(super) fn settings(desired: &UpstreamSpec, current: &FullUpstream, difference: &mut ObjectDiff) -> UpstreamSpec {
+    let [all_desired, all_current] = [json!(desired), json!(current)];
+    let mut changed = Map::new();
+    for field in upstream_settings() {
+        let new = &all_desired[&field.name];
+        let old = field.requested(&all_current[&field.name]);
+        if new.is_null() || *new == old {
+            continue;
+        }
+        match &desired.rules {
+            Some(rules) if field.name == "rules" => difference.rules(&current.rules, rules),
+            _ => difference.add(&format!("{} {} -> {}", field.key(), described(field, &old), described(field, new))),
+        }
+        changed.insert(field.name.clone(), new.clone());
+    }
+    UpstreamSpec::from_values(changed).expect("the values are those of a specification")
+}
+
+fn described(field: &Field, value: &Value) -> String {
+    text(&match written_value(field, value) {
+        Value::String(pem) if field.name == "ca" => match pem.matches("-----BEGIN").count() {
+            0 => String::new(),
+            1 => "one certificate".to_owned(),
+            number => format!("{number} certificates"),
+        },
+        Value::String(text) => text,
+        Value::Array(texts) => texts.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
+        other => other.to_string(),
+    })
+}

@@ -1,0 +1,154 @@
+//! Executes a plan step by step. Completed steps stay in force if a later one fails; the next run plans the rest.
+
+use std::collections::HashMap;
+
+use roadstead_api::{
+    ConnectionFields, FullRegistryFields, LinkFields, LinkPosition, RegistryFields, Request, SharedLinkFields,
+    UpstreamSpec, v1, v4,
+};
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_proto::configuration::secret::Secret;
+
+use super::file::{Desired, Password, Upstream};
+use super::server_state::ServerState;
+use super::steps::{Action, Plan, Ref, Step};
+use crate::find::Named as _;
+
+/// Numbers that the server assigned, completed as steps create objects.
+struct Numbers {
+    registries: HashMap<usize, u64>,
+    upstreams: HashMap<usize, u64>,
+    /// Keyed by registry and upstream.
+    links: HashMap<(u64, u64), u64>,
+}
+
+/// Executes all steps and calls `done` for each.
+pub(crate) async fn execute(
+    api: &Api,
+    desired: &Desired,
+    actual: &ServerState,
+    plan: &Plan,
+    mut done: impl FnMut(usize),
+) -> Result<(), ApiError> {
+    let links = actual.registries.iter().flat_map(|registry| {
+        registry.registry_upstreams.iter().map(|link| ((registry.id(), link.upstream_id), link.id))
+    });
+    let mut numbers = Numbers { registries: HashMap::new(), upstreams: HashMap::new(), links: links.collect() };
+    for (index, step) in plan.0.iter().enumerate() {
+        execute_step(api, desired, step, &mut numbers).await?;
+        done(index + 1);
+    }
+    Ok(())
+}
+
+async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut Numbers) -> Result<(), ApiError> {
+    let action = &format!("apply `{}`", step.lines.first().map_or("", String::as_str));
+    match &step.action {
+        Action::CreateRegistry { index } => {
+            let desired = &desired.registries[*index];
+            let fields = RegistryFields { name: Some(desired.name.clone()), description: desired.description.clone() };
+            let created =
+                api.call(action, v4::CREATE_REGISTRY.id(desired.group.as_str().into()).fields(&fields)).await?;
+            numbers.registries.insert(*index, created.id);
+            let further = FullRegistryFields { anonymous_pull: desired.anonymous_pull, open_shared_upstreams: None };
+            set_further_fields(api, action, created.id, &further).await?;
+        }
+        Action::UpdateRegistry { id, fields, further } => {
+            if *fields != RegistryFields::default() {
+                api.call(action, v4::UPDATE_REGISTRY.id(*id).fields(fields)).await?;
+            }
+            set_further_fields(api, action, *id, further).await?;
+        }
+        Action::CreateUpstream { index, registry } => {
+            let desired = &desired.upstreams[*index];
+            let registry = numbers.registry(*registry);
+            // One request: between two, clients could pull images that the rules deny.
+            let mut fields = desired.settings.clone();
+            fields.common.name = Some(desired.name.clone());
+            fields.common.connection = credentials(desired);
+            fields.common.connection.url = Some(desired.url.clone());
+            let created = api.call(action, v1::CREATE_UPSTREAM.id(registry).fields(&fields)).await?;
+            numbers.upstreams.insert(*index, created.id());
+            let link = created.registry_upstreams.first().map_or(0, |position| position.id);
+            numbers.links.insert((registry, created.id()), link);
+        }
+        Action::UpdateUpstream { id, fields, credentials_of } => {
+            let mut fields = UpstreamSpec::clone(fields);
+            if let Some(index) = credentials_of {
+                let url = fields.common.connection.url.take();
+                fields.common.connection = ConnectionFields { url, ..credentials(&desired.upstreams[*index]) };
+            }
+            // One request: the new address must never be used with the old rules.
+            api.call(action, v1::UPDATE_UPSTREAM.id(*id).fields(&fields)).await?;
+        }
+        Action::Link { registry, upstream, open_shared_upstreams } => {
+            let registry_id = numbers.registry(*registry);
+            let upstream_id = numbers.upstream(*upstream);
+            let common = LinkFields { registry_id, upstream_id };
+            let open_shared_upstreams = open_shared_upstreams.then_some(true);
+            let fields = SharedLinkFields { common, open_shared_upstreams };
+            let link = api.call(action, v1::CREATE_LINK.fields(&fields)).await?;
+            numbers.links.insert((registry_id, upstream_id), link.id);
+        }
+        Action::Move { registry, upstream, position } => {
+            let registry = numbers.registry(*registry);
+            let upstream = numbers.upstream(*upstream);
+            let link = numbers.links.get(&(registry, upstream)).copied().unwrap_or_default();
+            let fields = LinkPosition { position: i64::try_from(*position).unwrap_or(i64::MAX) };
+            api.call(action, v4::MOVE_LINK.id(link).fields(&fields)).await?;
+        }
+        Action::Unlink { link } => {
+            api.call(action, v4::DELETE_LINK.id(*link)).await?;
+        }
+        Action::DeleteRegistry { id } => delete(api, action, v4::DELETE_REGISTRY.id(*id)).await?,
+        Action::DeleteUpstream { id } => delete(api, action, v4::DELETE_UPSTREAM.id(*id)).await?,
+    }
+    Ok(())
+}
+
+async fn set_further_fields(
+    api: &Api,
+    action: &str,
+    registry: u64,
+    fields: &FullRegistryFields,
+) -> Result<(), ApiError> {
+    if *fields != FullRegistryFields::default() {
+        api.call(action, v1::UPDATE_REGISTRY.id(registry).fields(fields)).await?;
+    }
+    Ok(())
+}
+
+/// Deletes an object. A missing one counts as deleted: a registry takes its own upstreams with it.
+async fn delete(api: &Api, action: &str, request: Request<()>) -> Result<(), ApiError> {
+    match api.call(action, request).await {
+        Err(error) if !error.is_not_found() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The credentials of an upstream. Two empty strings mean anonymous access.
+fn credentials(upstream: &Upstream) -> ConnectionFields {
+    let password = match (&upstream.username, &upstream.password) {
+        (Some(_), Password::Known(password)) => password.clone(),
+        (Some(username), _) if username.is_empty() => Secret::new(""),
+        _ => return ConnectionFields::default(),
+    };
+    ConnectionFields { url: None, username: upstream.username.clone(), password: Some(password) }
+}
+
+impl Numbers {
+    /// Number of a registry. The plan creates every object before it is used.
+    fn registry(&self, object: Ref) -> u64 {
+        match object {
+            Ref::Known(id) => id,
+            Ref::New(index) => self.registries.get(&index).copied().unwrap_or_default(),
+        }
+    }
+
+    fn upstream(&self, object: Ref) -> u64 {
+        match object {
+            Ref::Known(id) => id,
+            Ref::New(index) => self.upstreams.get(&index).copied().unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+use roadstead_api::OnError;
+
+use super::*;
+
+fn read_text(text: &str) -> Result<Desired, String> {
+    parse(text, &|name| (name == "HUB_PASSWORD").then(|| "hunter2".into()))
+}
+
+#[test]
+fn all_keys_are_read() {
+    let desired = read_text(
+        "[[upstream]]
+        name = 'hub'
+        url = 'https://registry-1.docker.io/v2/'
+        cache_validity = '90m'
+        username = 'me'
+        password_env = 'HUB_PASSWORD'
+        on_error = 'next'
+        rules = [{ effect = 'deny', image = 'internal/**', reason = 'ours' }]
+
+        [[registry]]
+        group = 'a/b'
+        name = 'ci'
+        anonymous_pull = true
+        upstreams = ['hub']",
+    )
+    .unwrap();
+    let upstream = &desired.upstreams[0];
+    assert_eq!(
+        (&*upstream.group, &*upstream.url, upstream.settings.cache_validity_seconds),
+        ("default", "https://registry-1.docker.io", Some(5400))
+    );
+    assert_eq!(upstream.password, Password::Known(Secret::new("hunter2")));
+    assert_eq!((upstream.settings.on_error, upstream.settings.on_not_found), (Some(OnError::Next), None));
+    assert_eq!(upstream.settings.rules.as_ref().unwrap()[0].to_string(), "deny internal/**");
+    let registry = &desired.registries[0];
+    assert_eq!((&*registry.group, registry.anonymous_pull), ("a/b", Some(true)));
+    assert_eq!(registry.upstreams.as_deref(), Some(&[UpstreamName { group: "a/b".into(), name: "hub".into() }][..]));
+}
+
+#[test]
+fn a_missing_password_is_not_an_error_yet() {
+    let text = "[[upstream]]\nname = 'hub'\nurl = 'https://hub.example'\nusername = 'me'\npassword_env = 'ABSENT'";
+    let Password::Missing(why) = &read_text(text).unwrap().upstreams[0].password else {
+        panic!("the variable is not set")
+    };
+    assert!(why.contains("ABSENT, which is not set"), "{why}");
+}
+
+#[test]
+fn invalid_files_are_rejected() {
+    let upstream = "[[upstream]]\nname = 'hub'\n";
+    for (text, part) in [
+        ("\nport = 1".to_owned(), "line 2: unknown field `port`"),
+        (format!("{upstream}url = 'https://hub.example'\npassword = 'hunter2'"), "has its password in the file"),
+        (format!("{upstream}url = 'https://me:hunter2@hub.example'"), "`url` of upstream `hub` is invalid"),
+        (
+            format!("{upstream}url = 'https://a.example'\npassword_env = 'HUB_PASSWORD'"),
+            "has a password but no `username`",
+        ),
+        (
+            format!("{upstream}url = 'https://a.example'\npassword_env = 'HUB_PASSWORD'\npassword_file = 'b'"),
+            "has both `password_file` and `password_env`",
+        ),
+        (
+            format!("{upstream}url = 'https://a.example'\nusername = 'me'\npassword_env = 'ROADSTEAD_TOKEN'"),
+            "the environment variable ROADSTEAD_TOKEN holds a secret of Roadstead itself",
+        ),
+        (format!("{upstream}url = 'https://a.example'\nusername = 'a:b'"), "username must not contain a colon"),
+        (format!("[[registry]]\nname = 'ci'\ndescription = '{}'", "a".repeat(1025)), "registry `ci`: description"),
+        (format!("{upstream}url = 'https://a.example'\ncache_validity = '1500ms'"), "is not whole seconds"),
+        (format!("{upstream}url = 'https://a.example'\non_error = 'panic'"), "line 4: unknown variant `panic`"),
+        (
+            format!("{upstream}url = 'https://a.example'\nrules = [{{effect = 'deny', image = 'Big'}}]"),
+            "`rules` of upstream `hub`: rule 1: image contains a character that is not allowed",
+        ),
+        (
+            format!("{upstream}url = 'https://a.example'\nrules = [{}]", "{effect = 'deny', image = 'a'},".repeat(51)),
+            "`rules` of upstream `hub`: are more than 50",
+        ),
+        (
+            format!("{upstream}url = 'https://a.example'\nrules = [{{effect = 'deny', image = 'a', colour = 'red'}}]"),
+            "line 4: unknown field `colour`",
+        ),
+        ("[[registry]]\nname = 'ci'\nupstreams = ['a', 'b', 'a']".to_owned(), "lists upstream `a` twice"),
+    ] {
+        let refused = read_text(&text).unwrap_err();
+        assert!(refused.contains(part) && !refused.contains("hunter2"), "{text}: {refused}");
+    }
+}

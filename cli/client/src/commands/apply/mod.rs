@@ -1,0 +1,123 @@
+//! `roadstead apply`: compares the registries and upstreams of a file with those of the server, plans the steps that remove the
+//! difference, and executes them.
+
+mod diff;
+mod execute;
+mod file;
+pub(crate) mod plan;
+mod prune;
+pub(crate) mod render;
+pub(crate) mod server_state;
+mod steps;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::exit::progress;
+use serde_json::json;
+
+use self::execute::execute;
+use self::file::Desired;
+use self::plan::{Permission, plan as compare};
+use self::server_state::ServerState;
+use self::steps::Plan;
+use crate::error::{ClientError, PlanError};
+use crate::output::CommandOutput;
+
+pub(crate) const LONG_ABOUT: &str = "\
+Apply registries and upstreams from a file. Applying the same file again changes nothing.
+
+Prints a line for each difference: + for created, ~ for changed, - for removed. Objects that the file does not contain stay, unless
+--prune is set. A setting whose key is left out is not changed.
+
+  [[upstream]]
+  name = \"hub\"
+  url = \"https://registry-1.docker.io\"
+  cache_validity = \"24h\"
+  username = \"example\"
+  password_env = \"HUB_PASSWORD\"
+  rules = [{ effect = \"deny\", image = \"internal/**\" }]
+
+  [[registry]]
+  name = \"ci\"
+  upstreams = [\"hub\"]
+
+`roadstead export` prints the current state as such a file. The server never returns passwords, so they cannot be compared: one is
+sent with a new upstream, a new user name or a new url, and with --rotate-passwords.";
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The file; - for standard input
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+    /// Print the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Delete objects that the file does not contain, in the groups that it names
+    #[arg(long)]
+    prune: bool,
+    /// Confirm the deletions of --prune
+    #[arg(long, requires = "prune")]
+    yes: bool,
+    /// Send all passwords that the file names
+    #[arg(long)]
+    rotate_passwords: bool,
+    /// Let clients without a token pull from upstreams of other groups, where the file combines them with `anonymous_pull`
+    #[arg(long)]
+    open_shared_upstreams: bool,
+}
+
+/// Desired state, and the changes that `apply` may make.
+#[derive(Debug)]
+pub(crate) struct Task {
+    desired: Desired,
+    permission: Permission,
+    dry_run: bool,
+    yes: bool,
+}
+
+/// Reads the file and the passwords that it names.
+pub fn plan(flags: Flags, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Task, PlanError> {
+    let Flags { file, dry_run, prune, yes, rotate_passwords, open_shared_upstreams } = flags;
+    let desired = file::read(&file, variable)?;
+    Ok(Task { desired, permission: Permission { prune, rotate_passwords, open_shared_upstreams }, dry_run, yes })
+}
+
+pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let actual = ServerState::fetch(api).await?;
+    let plan = compare(&task.desired, &actual, task.permission)?;
+    if plan.is_empty() {
+        say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
+        return Ok(());
+    }
+    if task.dry_run {
+        say(answer(&plan, false, "Nothing was changed: --dry-run.\n"));
+        return Ok(());
+    }
+    if plan.deletions() > 0 && !task.yes {
+        say(answer(&plan, false, ""));
+        return Err(ClientError::Unconfirmed(plan.deletions()));
+    }
+    let mut done = 0;
+    let carried = execute(api, &task.desired, &actual, &plan, |step| done = step).await;
+    if let Err(error) = carried {
+        let left = plan.lines_after(done).collect::<Vec<_>>().join("\n");
+        progress(format_args!(
+            "{done} of {} steps were completed and stay in force. Remaining:\n{left}\n",
+            plan.steps()
+        ));
+        return Err(error.into());
+    }
+    let mut last = "Done.\n".to_owned();
+    if plan.creates_registries() {
+        last += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";
+    }
+    say(answer(&plan, true, &last));
+    Ok(())
+}
+
+fn answer(plan: &Plan, applied: bool, last: &str) -> CommandOutput {
+    let text = format!("{plan}{}{last}", if last.is_empty() { "" } else { "\n" });
+    CommandOutput::new(text, json!({"changes": plan.lines().collect::<Vec<_>>(), "applied": applied}))
+}

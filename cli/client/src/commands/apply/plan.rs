@@ -1,0 +1,378 @@
+//! Computes the steps that turn the current state into the declared one.
+//!
+//! Steps that add come before steps that remove, so that an upstream that moves between registries always belongs to
+//! one: deleting a registry deletes the upstreams that no other registry uses.
+
+use roadstead_api::{FullRegistryFields, FullUpstream, RegistryFields};
+use roadstead_cli_common::text_forms::shown;
+use roadstead_proto::text::abbreviated;
+
+use super::diff::{ObjectDiff, settings};
+use super::file::{self, Desired, Password, UpstreamName};
+use super::prune::prune;
+use super::server_state::ServerState;
+use super::steps::{Action, Plan, Ref, Step, order_address_changes};
+use crate::error::ClientError;
+use crate::find::Named as _;
+
+/// Changes that the plan may contain besides creating and updating.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Permission {
+    /// Delete undeclared objects in the groups that the file names.
+    pub(crate) prune: bool,
+    /// Send every password that the file names.
+    pub(crate) rotate_passwords: bool,
+    /// Let clients without a token pull from upstreams of other groups.
+    pub(crate) open_shared_upstreams: bool,
+}
+
+/// There is no plan, and nothing was changed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    /// The file declares a name twice.
+    #[error("the file declares {0} twice; remove one")]
+    Twice(String),
+    /// The name matches two objects on the server.
+    #[error(
+        "{object} is ambiguous, because the upstreams {first} and {second} have this name; rename one with \
+         `roadstead upstream update {second} --name NAME`"
+    )]
+    Ambiguous { object: String, first: u64, second: u64 },
+    /// The token belongs to another group.
+    #[error(
+        "the token belongs to group {own} and cannot change group {group}; set `group = \"{own}\"` in each table of the file, \
+         because the default is `default`"
+    )]
+    Foreign { group: String, own: String },
+    /// A registry lists an unknown upstream.
+    #[error(
+        "{registry} lists upstream `{upstream}`, which is neither in the file nor on the server; write \
+             `{{ group = \"GROUP\", name = \"NAME\" }}` for an upstream of another group"
+    )]
+    Unknown { registry: String, upstream: String },
+    /// No registry of its group lists the new upstream.
+    #[error("{0} is new, and no registry of its group lists it; add it to the `upstreams` of one")]
+    Unlisted(String),
+    /// Clients without a token could pull from an upstream of another group.
+    #[error(
+        "{registry} allows anonymous pulls and uses {upstream} of another group, so clients without a token could pull all its \
+         images; leave out one of them, or confirm with --open-shared-upstreams"
+    )]
+    OpensSharedUpstream { registry: String, upstream: String },
+    /// A password has to be sent but is not available.
+    #[error("the password of {object} must be sent, because {reason}; {advice}")]
+    NoPassword { object: String, reason: &'static str, advice: String },
+}
+
+impl From<PlanError> for ClientError {
+    fn from(error: PlanError) -> Self {
+        Self::Command(error.into())
+    }
+}
+
+pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> Result<Plan, PlanError> {
+    let planner = Planner { desired, actual, permission };
+    planner.check_groups()?;
+    planner.check_names()?;
+    let mut steps = planner.registries()?;
+    steps.extend(planner.upstreams()?);
+    let mut created = Vec::new();
+    let mut later = Vec::new();
+    for index in 0..desired.registries.len() {
+        steps.extend(planner.order(index, &mut created, &mut later)?);
+    }
+    steps.extend(later);
+    for (index, upstream) in desired.upstreams.iter().enumerate() {
+        if planner.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
+            return Err(PlanError::Unlisted(actual.object("upstream", &upstream.group, &upstream.name)));
+        }
+    }
+    if permission.prune {
+        steps.extend(prune(desired, actual));
+    }
+    Ok(Plan(steps))
+}
+
+struct Planner<'a> {
+    desired: &'a Desired,
+    actual: &'a ServerState,
+    permission: Permission,
+}
+
+impl Planner<'_> {
+    /// Checks the groups in advance, because the server would only report that a group does not exist.
+    fn check_groups(&self) -> Result<(), PlanError> {
+        let Some(own) = self.actual.confined_to else { return Ok(()) };
+        match self.desired.groups().find(|name| self.actual.group(name) != Some(own)) {
+            Some(name) => Err(PlanError::Foreign { group: shown(name), own: shown(&self.actual.path(own)) }),
+            None => Ok(()),
+        }
+    }
+
+    fn check_names(&self) -> Result<(), PlanError> {
+        let registries =
+            self.desired.registries.iter().map(|one| self.actual.object("registry", &one.group, &one.name));
+        let upstreams = self.desired.upstreams.iter().map(|one| self.actual.object("upstream", &one.group, &one.name));
+        let mut all: Vec<String> = registries.chain(upstreams).collect();
+        all.sort_unstable();
+        match all.windows(2).find(|pair| pair[0] == pair[1]) {
+            Some(pair) => Err(PlanError::Twice(pair[0].clone())),
+            None => Ok(()),
+        }
+    }
+
+    fn current_upstream(&self, group: &str, name: &str) -> Result<Option<&FullUpstream>, PlanError> {
+        let Some(number) = self.actual.group(group) else { return Ok(None) };
+        let mut found = self.actual.upstreams.iter().filter(|one| one.group() == number && one.name() == name);
+        let first = found.next();
+        match (first, found.next()) {
+            (Some(first), Some(second)) => {
+                let object = self.actual.object("upstream", group, name);
+                Err(PlanError::Ambiguous { object, first: first.id(), second: second.id() })
+            }
+            _ => Ok(first),
+        }
+    }
+
+    fn new_upstream(&self, group: &str, name: &str) -> Option<usize> {
+        let group = self.actual.normalized(group);
+        self.desired.upstreams.iter().position(|one| self.actual.normalized(&one.group) == group && one.name == name)
+    }
+
+    /// Creates missing registries and updates existing ones.
+    fn registries(&self) -> Result<Vec<Step>, PlanError> {
+        let mut steps = Vec::new();
+        for (index, desired) in self.desired.registries.iter().enumerate() {
+            let object = self.actual.object("registry", &desired.group, &desired.name);
+            let Some(current) = self.actual.current_registry(&desired.group, &desired.name) else {
+                let earlier = &self.desired.registries[..index];
+                let is_new_group = self.actual.group(&desired.group).is_none()
+                    && earlier.iter().all(|other| other.group != desired.group);
+                let group = is_new_group.then(|| format!("+ group {}, which cannot be deleted", shown(&desired.group)));
+                let lines = group.into_iter().chain([format!("+ {object}")]).collect();
+                steps.push(Step { action: Action::CreateRegistry { index }, lines });
+                continue;
+            };
+            let mut difference = ObjectDiff::new(object);
+            let description = current.common.description.clone().unwrap_or_default();
+            let fields = RegistryFields {
+                name: None,
+                description: difference.field("description", &description, desired.description.as_ref(), String::clone),
+            };
+            let open = desired.anonymous_pull.as_ref();
+            let mut further = FullRegistryFields {
+                anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, open, ToString::to_string),
+                open_shared_upstreams: None,
+            };
+            if further.anonymous_pull == Some(true) {
+                for link in &current.registry_upstreams {
+                    if let Some(line) = self.opened(desired, Ref::Known(link.upstream_id))? {
+                        difference.add(&line);
+                        further.open_shared_upstreams = Some(true);
+                    }
+                }
+            }
+            let action = Action::UpdateRegistry { id: current.id(), fields, further };
+            steps.extend(difference.step(action));
+        }
+        Ok(steps)
+    }
+
+    /// The name of an upstream, if it belongs to another group than the registry.
+    fn foreign(&self, registry: &file::Registry, upstream: Ref) -> Option<String> {
+        let (group, name) = match upstream {
+            Ref::Known(id) => {
+                let known = self.actual.upstreams.iter().find(|upstream| upstream.id() == id)?;
+                (known.group().to_string(), known.name())
+            }
+            Ref::New(index) => (self.desired.upstreams[index].group.clone(), &*self.desired.upstreams[index].name),
+        };
+        let is_foreign = self.actual.normalized(&group) != self.actual.normalized(&registry.group);
+        is_foreign.then(|| self.actual.object("upstream", &group, name))
+    }
+
+    /// The line for an upstream of another group that clients without a token can pull from, once the registry allows anonymous
+    /// pulls and uses it.
+    fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>, PlanError> {
+        let current = self.actual.current_registry(&registry.group, &registry.name);
+        let is_open = registry.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
+        let Some(upstream) = self.foreign(registry, upstream).filter(|_| is_open) else { return Ok(None) };
+        if self.permission.open_shared_upstreams {
+            return Ok(Some(format!("clients without a token can pull from {upstream}, with its password")));
+        }
+        let registry = self.actual.object("registry", &registry.group, &registry.name);
+        Err(PlanError::OpensSharedUpstream { registry, upstream })
+    }
+
+    /// Updates existing upstreams. New ones are created for the registry that lists them.
+    fn upstreams(&self) -> Result<Vec<Step>, PlanError> {
+        let mut steps = Vec::new();
+        for (index, desired) in self.desired.upstreams.iter().enumerate() {
+            let Some(current) = self.current_upstream(&desired.group, &desired.name)? else { continue };
+            let object = self.actual.object("upstream", &desired.group, &desired.name);
+            let mut difference = ObjectDiff::new(object.clone());
+            let url = difference.field("url", &current.common.url, Some(&desired.url), String::clone);
+            let credentials_of = self.sign_in(current, desired, &object, &mut difference)?.then_some(index);
+            let mut fields = Box::new(settings(&desired.settings, current, &mut difference));
+            fields.common.connection.url = url;
+            steps.extend(difference.step(Action::UpdateUpstream { id: current.id(), fields, credentials_of }));
+        }
+        Ok(order_address_changes(steps, &self.actual.upstreams))
+    }
+
+    /// Whether to send user name and password. The stored password is not readable; it is assumed to be right if no
+    /// visible field differs.
+    fn sign_in(
+        &self,
+        current: &FullUpstream,
+        desired: &file::Upstream,
+        object: &str,
+        difference: &mut ObjectDiff,
+    ) -> Result<bool, PlanError> {
+        let stored = current.common.username.as_ref();
+        let moved = current.common.url != desired.url;
+        let has_new_host = token_host(desired).is_some_and(|host| current.token_host.as_deref() != Some(host));
+        let Some(username) = &desired.username else {
+            if has_new_host && !moved && stored.is_some() {
+                require_password(desired, object, "its token_host changes")?;
+            }
+            if moved && stored.is_some() {
+                difference.add("the stored credentials are removed with the old url");
+            }
+            return Ok(false);
+        };
+        if username.is_empty() {
+            if stored.is_some() {
+                difference.add("the stored credentials are removed");
+            }
+            return Ok(stored.is_some());
+        }
+        let renamed = stored != Some(username);
+        let reason = match (renamed, moved) {
+            (true, _) => "its user name changes",
+            (false, true) => "its url changes",
+            (false, false) if has_new_host => "its token_host changes",
+            (false, false) if self.permission.rotate_passwords && desired.password != Password::Unnamed => {
+                "--rotate-passwords is set"
+            }
+            (false, false) => return Ok(false),
+        };
+        require_password(desired, object, reason)?;
+        let before = stored.map_or_else(|| "none".to_owned(), |username| abbreviated(username));
+        let sent = sent_password(desired);
+        difference.add(&if renamed {
+            format!("username {before} -> {}, with its password{sent}", abbreviated(username))
+        } else {
+            format!("the password is sent again{sent}")
+        });
+        Ok(true)
+    }
+
+    /// Makes the upstream list of a registry match the declared one. An upstream belongs to the group of the registry that creates
+    /// it. So links to new upstreams of other groups, and the moves after them, are left for `later`.
+    fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>, PlanError> {
+        let registry = &self.desired.registries[index];
+        let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
+        let object = self.actual.object("registry", &registry.group, &registry.name);
+        let current = self.actual.current_registry(&registry.group, &registry.name);
+        let target = current.map_or(Ref::New(index), |current| Ref::Known(current.id()));
+        let mut desired = Vec::new();
+        for UpstreamName { group, name } in names {
+            let upstream = match self.current_upstream(group, name)? {
+                Some(current) => Some(Ref::Known(current.id())),
+                None => self.new_upstream(group, name).map(Ref::New),
+            };
+            let unknown = || PlanError::Unknown { registry: object.clone(), upstream: shown(name) };
+            desired.push((upstream.ok_or_else(unknown)?, name.as_str()));
+        }
+
+        let mut steps = Vec::new();
+        let mut order = Vec::new();
+        for link in current.map_or(&[][..], |current| &current.registry_upstreams) {
+            let upstream = Ref::Known(link.upstream_id);
+            if desired.iter().any(|(desired, _)| *desired == upstream) {
+                order.push(upstream);
+                continue;
+            }
+            let lines = vec![format!("- {object}: upstream {}", self.actual.upstream_name(link.upstream_id))];
+            steps.push(Step { action: Action::Unlink { link: link.id }, lines });
+        }
+        let is_late = |upstream: &Ref| matches!(upstream, Ref::New(_)) && self.foreign(registry, *upstream).is_some();
+        let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));
+        for (upstream, name) in early.iter().chain(&late) {
+            if order.contains(upstream) {
+                continue;
+            }
+            order.push(*upstream);
+            let line = format!("+ {object}: upstream {}", shown(name));
+            match upstream {
+                _ if is_late(upstream) => later.push(self.link(registry, target, *upstream, line)?),
+                Ref::New(index) if !created.contains(index) => {
+                    created.push(*index);
+                    steps.push(self.create(*index, target, line)?);
+                }
+                _ => steps.push(self.link(registry, target, *upstream, line)?),
+            }
+        }
+        let moves = if late.is_empty() { &mut steps } else { later };
+        for (index, (upstream, name)) in desired.iter().enumerate() {
+            if order[index] == *upstream {
+                continue;
+            }
+            order.retain(|other| other != upstream);
+            order.insert(index, *upstream);
+            let lines = vec![format!("~ {object}: upstream {} is number {}", shown(name), index + 1)];
+            moves.push(Step {
+                action: Action::Move { registry: target, upstream: *upstream, position: index + 1 },
+                lines,
+            });
+        }
+        Ok(steps)
+    }
+
+    fn link(&self, registry: &file::Registry, target: Ref, upstream: Ref, line: String) -> Result<Step, PlanError> {
+        let object = self.actual.object("registry", &registry.group, &registry.name);
+        let opened = self.opened(registry, upstream)?;
+        let open_shared_upstreams = opened.is_some();
+        let lines = [line].into_iter().chain(opened.map(|text| format!("+ {object}: {text}"))).collect();
+        Ok(Step { action: Action::Link { registry: target, upstream, open_shared_upstreams }, lines })
+    }
+
+    fn create(&self, index: usize, registry: Ref, linked: String) -> Result<Step, PlanError> {
+        let desired = &self.desired.upstreams[index];
+        let object = self.actual.object("upstream", &desired.group, &desired.name);
+        let account = match desired.username.as_ref().filter(|username| !username.is_empty()) {
+            Some(username) => {
+                require_password(desired, &object, "the upstream is new")?;
+                format!(", username {}, with its password{}", abbreviated(username), sent_password(desired))
+            }
+            None => String::new(),
+        };
+        let lines = vec![format!("+ {object}: {}{account}", shown(&desired.url)), linked];
+        Ok(Step { action: Action::CreateUpstream { index, registry }, lines })
+    }
+}
+
+/// Where a password comes from and which address gets it, so that a reviewer of the plan sees both.
+fn sent_password(desired: &file::Upstream) -> String {
+    let source = desired.password_source.as_deref().unwrap_or_default();
+    let also = token_host(desired).map(|host| format!(" and {host}")).unwrap_or_default();
+    format!(" from {}, to {}{also}", shown(source), shown(&desired.url))
+}
+
+fn token_host(desired: &file::Upstream) -> Option<&str> {
+    desired.settings.token_host.as_deref().filter(|host| !host.is_empty())
+}
+
+fn require_password(desired: &file::Upstream, object: &str, reason: &'static str) -> Result<(), PlanError> {
+    let advice = match &desired.password {
+        Password::Known(_) => return Ok(()),
+        Password::Unnamed => "set `password_file` or `password_env`".to_owned(),
+        Password::Missing(error) => error.clone(),
+    };
+    Err(PlanError::NoPassword { object: object.to_owned(), reason, advice })
+}
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

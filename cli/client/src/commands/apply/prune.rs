@@ -1,0 +1,64 @@
+//! The steps of `--prune`.
+
+use roadstead_api::FullUpstream;
+use roadstead_cli_common::text_forms::shown;
+
+use super::file::Desired;
+use super::server_state::ServerState;
+use super::steps::{Action, Step};
+use crate::find::Named as _;
+
+/// Deletes undeclared objects in the groups that the file names.
+pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
+    let named = |group: u64| desired.groups().any(|other| actual.group(other) == Some(group));
+    // Keeps the upstreams that a registry of the file lists, even if another file declares them, and those of a
+    // registry whose list the file omits.
+    let is_declared = |upstream: &FullUpstream| {
+        let is_its = |group: &str, name: &str| name == upstream.name() && actual.group(group) == Some(upstream.group());
+        let listed = desired
+            .registries
+            .iter()
+            .any(|registry| registry.upstreams.iter().flatten().any(|one| is_its(&one.group, &one.name)));
+        let mut left_as_they_are = desired.registries.iter().filter(|registry| registry.upstreams.is_none());
+        let kept = left_as_they_are.any(|registry| {
+            let current = actual.current_registry(&registry.group, &registry.name);
+            current
+                .is_some_and(|current| current.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id()))
+        });
+        // Their files may not declare it, because it belongs to another group.
+        let is_used_elsewhere = upstream.registry_upstreams.iter().any(|position| {
+            let registry = actual.registries.iter().find(|registry| registry.id() == position.registry_id);
+            registry.is_none_or(|registry| !named(registry.group()))
+        });
+        listed || kept || is_used_elsewhere || desired.upstreams.iter().any(|one| is_its(&one.group, &one.name))
+    };
+    let mut steps = Vec::new();
+    let surplus = actual.registries.iter().filter(|registry| {
+        let declared = desired
+            .registries
+            .iter()
+            .any(|one| one.name == registry.name() && actual.group(&one.group) == Some(registry.group()));
+        named(registry.group()) && !declared
+    });
+    for registry in surplus {
+        let object = actual.object("registry", &registry.group().to_string(), registry.name());
+        // Otherwise deleting the registry would delete an upstream that no other registry uses.
+        for link in &registry.registry_upstreams {
+            let kept = actual.upstreams.iter().any(|one| one.id() == link.upstream_id && is_declared(one));
+            if kept {
+                let lines = vec![format!("- {object}: upstream {}", actual.upstream_name(link.upstream_id))];
+                steps.push(Step { action: Action::Unlink { link: link.id }, lines });
+            }
+        }
+        let lines = vec![format!("- {object}")];
+        steps.push(Step { action: Action::DeleteRegistry { id: registry.id() }, lines });
+    }
+    for upstream in &actual.upstreams {
+        if named(upstream.group()) && !is_declared(upstream) {
+            let object = actual.object("upstream", &upstream.group().to_string(), upstream.name());
+            let lines = vec![format!("- {object}: {}", shown(&upstream.common.url))];
+            steps.push(Step { action: Action::DeleteUpstream { id: upstream.id() }, lines });
+        }
+    }
+    steps
+}

@@ -1,0 +1,121 @@
+//! Renders the current state as a declaration file. Applying that file changes nothing.
+
+use std::fmt::Write as _;
+
+use roadstead_api::spec::upstream_settings;
+use roadstead_api::{FullRegistry, FullUpstream, Rule};
+use roadstead_cli_common::text_forms::shown;
+use roadstead_cli_common::upstream_table::written_value;
+use serde_json::{Value, json};
+
+use super::plan::PlanError;
+use super::server_state::ServerState;
+use crate::find::Named as _;
+
+const HEAD: &str = "\
+# Registries and upstreams, exported by `roadstead export` for `roadstead apply`. A setting whose key is left out is not changed.
+# Passwords are not exported: set password_env or password_file where one must be sent.
+";
+
+/// Renders everything or one group. Fails if `apply` could not identify the objects by name.
+pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String, PlanError> {
+    let mut text = HEAD.to_owned();
+    // A token sees the upstreams of other groups that its registries use.
+    let of_group = |other: u64| group.or(actual.confined_to).is_none_or(|group| group == other);
+    for (at, one) in actual.upstreams.iter().enumerate().filter(|(_, one)| of_group(one.group())) {
+        let has_same_name = |other: &&FullUpstream| other.group() == one.group() && other.name() == one.name();
+        if let Some(first) = actual.upstreams[..at].iter().find(has_same_name) {
+            let object = format!("upstream {}/{}", shown(&actual.path(one.group())), shown(one.name()));
+            return Err(PlanError::Ambiguous { object, first: first.id(), second: one.id() });
+        }
+        upstream(&mut text, one, &actual.path(one.group()));
+    }
+    for one in actual.registries.iter().filter(|one| of_group(one.group())) {
+        let upstream = |id| actual.upstreams.iter().find(|upstream| upstream.id() == id);
+        let upstreams = one.registry_upstreams.iter().filter_map(|link| upstream(link.upstream_id));
+        let names: Vec<String> = upstreams
+            .map(|upstream| match quoted(upstream.name()) {
+                name if upstream.group() == one.group() => name,
+                name => format!("{{ group = {}, name = {name} }}", quoted(&actual.path(upstream.group()))),
+            })
+            .collect();
+        registry(&mut text, one, &names, &actual.path(one.group()));
+    }
+    Ok(text)
+}
+
+fn upstream(text: &mut String, upstream: &FullUpstream, group: &str) {
+    if upstream.registry_upstreams.is_empty() {
+        text.push_str(
+            "\n# No registry uses this upstream. To create it on another server, add it to the list of a registry.",
+        );
+    }
+    text.push_str("\n[[upstream]]\n");
+    line(text, "group", group);
+    line(text, "name", upstream.name());
+    line(text, "url", &upstream.common.url);
+    if let Some(username) = &upstream.common.username {
+        line(text, "username", username);
+        text.push_str("# password_env = \"…\"\n");
+    }
+    let reported = json!(upstream);
+    for field in upstream_settings() {
+        let value = match written_value(field, &reported[&field.name]) {
+            Value::String(pem) if field.name == "ca" && pem.is_empty() => continue,
+            Value::String(pem) if field.name == "ca" => format!("'''\n{pem}'''"),
+            Value::Array(rules) if field.name == "rules" && !rules.is_empty() => {
+                format!("[\n{}]", upstream.rules.iter().map(|one| format!("  {},\n", rule(one))).collect::<String>())
+            }
+            value => inline(&value),
+        };
+        let _ = writeln!(text, "{} = {value}", field.key());
+    }
+}
+
+fn inline(value: &Value) -> String {
+    match value {
+        Value::String(text) => quoted(text),
+        Value::Array(items) => format!("[{}]", items.iter().map(inline).collect::<Vec<_>>().join(", ")),
+        other => other.to_string(),
+    }
+}
+
+fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], group: &str) {
+    text.push_str("\n[[registry]]\n");
+    line(text, "group", group);
+    line(text, "name", registry.name());
+    line(text, "description", registry.common.description.as_deref().unwrap_or_default());
+    let _ = writeln!(text, "anonymous_pull = {}", registry.anonymous_pull);
+    let _ = writeln!(text, "upstreams = [{}]", upstreams.join(", "));
+}
+
+/// An inline table with the fields that are set. No field of a rule has several lines.
+fn rule(rule: &Rule) -> String {
+    let fields = toml::to_string(rule).expect("a rule is a table of texts");
+    format!("{{ {} }}", fields.lines().collect::<Vec<_>>().join(", "))
+}
+
+fn line(text: &mut String, name: &str, value: &str) {
+    let _ = writeln!(text, "{name} = {}", quoted(value));
+}
+
+/// Quotes a string on one line.
+fn quoted(text: &str) -> String {
+    if text.chars().any(|c| c.is_control() || c == '\'') {
+        let escaped: String = text
+            .chars()
+            .map(|c| match c {
+                '"' => "\\\"".to_owned(),
+                '\\' => "\\\\".to_owned(),
+                c if c.is_control() => format!("\\u{:04X}", u32::from(c)),
+                c => c.to_string(),
+            })
+            .collect();
+        return format!("\"{escaped}\"");
+    }
+    toml::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+#[path = "render_tests.rs"]
+mod tests;

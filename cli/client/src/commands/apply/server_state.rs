@@ -1,0 +1,71 @@
+//! The current state, as the server reports it.
+
+use roadstead_api::{FullRegistry, FullUpstream, Group, Role, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::shown;
+
+use crate::error::ClientError;
+use crate::find::Named as _;
+
+/// Groups, registries and upstreams that the token may see.
+#[derive(Debug, Default)]
+pub(crate) struct ServerState {
+    /// The only group that the token may change; `None` if it may change all of them.
+    pub(super) confined_to: Option<u64>,
+    pub(super) groups: Vec<Group>,
+    pub(super) registries: Vec<FullRegistry>,
+    pub(super) upstreams: Vec<FullUpstream>,
+}
+
+impl ServerState {
+    pub(crate) async fn fetch(api: &Api) -> Result<Self, ClientError> {
+        let groups = api.list("list groups", v1::LIST_GROUPS).await?;
+        let registries = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?;
+        let upstreams = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
+        let caller = api.call("find the token's group", v1::WHOAMI).await?;
+        Ok(Self {
+            confined_to: (caller.role != Role::Admin).then_some(caller.group_id),
+            groups: groups.into_value(),
+            registries: registries.into_value(),
+            upstreams: upstreams.into_value(),
+        })
+    }
+
+    /// Number of a group that is given by number or path; `None` if it does not exist yet.
+    pub fn group(&self, name: &str) -> Option<u64> {
+        // Like the API, treats digits as a number.
+        if let Ok(number) = name.parse() {
+            return Some(number);
+        }
+        self.groups.iter().find(|group| group.path == name).map(|group| group.id)
+    }
+
+    pub(crate) fn has_group(&self, id: u64) -> bool {
+        self.groups.iter().any(|group| group.id == id)
+    }
+
+    /// Normalizes a group that is given by number or path.
+    pub(super) fn normalized(&self, group: &str) -> String {
+        self.group(group).map_or_else(|| group.to_owned(), |group| self.path(group))
+    }
+
+    /// Names an object in messages, such as `upstream default/hub`.
+    pub(super) fn object(&self, kind: &str, group: &str, name: &str) -> String {
+        format!("{kind} {}/{}", shown(&self.normalized(group)), shown(name))
+    }
+
+    pub(super) fn current_registry(&self, group: &str, name: &str) -> Option<&FullRegistry> {
+        let group = self.group(group)?;
+        self.registries.iter().find(|registry| registry.group() == group && registry.name() == name)
+    }
+
+    pub(super) fn upstream_name(&self, id: u64) -> String {
+        let found = self.upstreams.iter().find(|upstream| upstream.id() == id);
+        found.map_or_else(|| id.to_string(), |upstream| shown(upstream.name()))
+    }
+
+    pub(super) fn path(&self, group: u64) -> String {
+        let found = self.groups.iter().find(|other| other.id == group);
+        found.map_or_else(|| group.to_string(), |group| group.path.clone())
+    }
+}

@@ -1,0 +1,311 @@
+//! `roadstead cache list` and `roadstead cache delete`.
+
+use std::collections::{BTreeMap, HashMap};
+
+use roadstead_api::entry_id::{entry_id, entry_of_id};
+use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1, v4};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::UNKNOWN;
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::reference::{ImageReference, without_registry};
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::find::{self, Named as _};
+use crate::names::Names;
+use crate::output::{Column, CommandOutput, cell, rows, size, time, time_or};
+use crate::shared_upstreams;
+
+// Not a doc comment: clap would print it instead of the description of the command.
+#[derive(Debug, clap::Args)]
+pub struct ListFlags {
+    /// Only those of this upstream, by number or name
+    upstream: Option<String>,
+    /// Only entries of this image, or with this text in their path
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// List the reserved tags: they are no longer cached, and are not pulled from lower upstreams until they are deleted
+    #[arg(long)]
+    reserved: bool,
+    /// Maximum number of entries
+    #[arg(long, value_name = "NUMBER", default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+/// A cache entry with the name of its upstream.
+struct ListedEntry {
+    upstream: String,
+    entry: CacheEntry,
+}
+
+const COLUMNS: [Column<ListedEntry>; 7] = [
+    ("UPSTREAM", |listed| cell(&listed.upstream)),
+    ("PATH", |listed| cell(&listed.entry.relative_path)),
+    ("SIZE", |listed| match listed.entry.size {
+        // A tag outlasts the eviction of its manifest.
+        0 if listed.entry.relative_path.contains("/manifests/") => "not stored".to_owned(),
+        bytes => size(bytes),
+    }),
+    ("DOWNLOADS", |listed| cell(listed.entry.downloads_count)),
+    ("PULLED", |listed| time_or(listed.entry.downloaded_at.as_ref(), UNKNOWN)),
+    ("CHECKED", |listed| time(&listed.entry.upstream_checked_at)),
+    ("ENTRY", |listed| cell(&listed.entry.id)),
+];
+
+pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, ClientError> {
+    let ListFlags { upstream, search, reserved, limit } = flags;
+    let mut upstreams = match &upstream {
+        Some(name) => {
+            let id = shared_upstreams::own_upstream(api, name).await?.id;
+            vec![find::find::<FullUpstream>(api, &id.to_string()).await?.into_value()]
+        }
+        None => api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?.into_value(),
+    };
+    let search = search.as_deref().map(|search| api.without_own_host(search));
+    if let Some(registry) = search.and_then(|search| search.parse::<ImageReference>().ok()?.registry) {
+        upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry.0));
+    }
+    let search = search.map(path_part);
+    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+    let find = async |reserved: bool, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
+        let query = CacheEntryQuery { search: search.clone(), reserved: reserved.then_some(true) };
+        let mut all = Vec::new();
+        for one in &upstreams {
+            let action = format!("list the cache entries of `{}`", names.upstream(one.id()));
+            let entries = match api.list_first(most, action, v4::LIST_CACHE_ENTRIES.id(one.id()).fields(&query)).await {
+                // Only its owner sees what is cached of a shared upstream.
+                Err(error) if error.is_not_found() && upstream.is_none() => continue,
+                entries => entries?.into_value(),
+            };
+            all.extend(entries.into_iter().map(|entry| ListedEntry { upstream: names.upstream(one.id()), entry }));
+            all.sort_by(|one, other| other.entry.created_at.as_str().cmp(one.entry.created_at.as_str()));
+            all.truncate(most);
+        }
+        Ok(all)
+    };
+    let most = usize::try_from(limit).unwrap_or(usize::MAX);
+    let entries = find(reserved, most).await?;
+    let mut text = match (entries.is_empty(), reserved) {
+        (false, _) => rows(&COLUMNS[usize::from(upstream.is_some())..], &entries),
+        (true, true) => "No tag is reserved.\n".to_owned(),
+        (true, false) if search.is_some() => "Nothing like that is cached.\n".to_owned(),
+        (true, false) => "Nothing is cached.\n".to_owned(),
+    };
+    if entries.len() == most {
+        let which = if reserved { "first" } else { "newest" };
+        text += &format!("\nThe list has the {which} {limit} entries; --limit shows more.\n");
+    }
+    if !reserved && let Some(ListedEntry { upstream, entry }) = find(true, 1).await?.first() {
+        let tag = cell(entry.relative_path.replace("/manifests/", ":"));
+        text += &format!(
+            "\nTags that `{}` delivered before are reserved for it, such as {tag}; --reserved lists them.\n",
+            cell(upstream)
+        );
+    }
+    if upstream.is_none() {
+        text += &shared_upstreams::note(api).await?;
+    }
+    Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect()))
+}
+
+/// The part of an entry's path that a search for an image means. Any other text is searched as it is.
+fn path_part(search: &str) -> String {
+    let is_part = ["sha256:", "sha512:", "/blobs/", "/manifests/"];
+    let is_part = is_part.iter().any(|part| search.contains(part)) && !search.contains('@');
+    match search.parse::<ImageReference>() {
+        Ok(ImageReference { repository, reference: Some(reference), .. }) if !is_part => {
+            format!("{repository}/manifests/{reference}")
+        }
+        Ok(ImageReference { repository, .. }) if !is_part => repository.to_string(),
+        _ => without_registry(search).to_owned(),
+    }
+}
+
+pub(crate) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let mut deleted = Vec::new();
+    let mut missing = Vec::new();
+    let mut ended = Ok(());
+    for image in images.iter().map(|image| api.without_own_host(image)) {
+        let before = deleted.len();
+        ended = delete_image(api, image, &mut deleted).await;
+        if ended.is_err() {
+            break;
+        }
+        if deleted.len() == before {
+            missing.push(image);
+        }
+    }
+    if !deleted.is_empty() {
+        let text = format!("Deleted cache entries: {}.\n", deleted.len());
+        say(CommandOutput::new(text, json!({ "deleted": deleted })));
+    }
+    ended?;
+    let note = shared_upstreams::note(api).await?;
+    if !note.is_empty() {
+        progress(format_args!("{}", note.trim()));
+    }
+    let not_cached = if note.is_empty() { ClientError::NotCached } else { ClientError::NotCachedInGroup };
+    if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
+}
+
+/// Deletes an entry, or an image from the caches of all upstreams, or of those of the registry in its name. Adds the IDs of the
+/// deleted entries to `deleted`, without those that went with them.
+async fn delete_image(api: &Api, name: &str, deleted: &mut Vec<String>) -> Result<(), ClientError> {
+    let action = format!("delete {name}");
+    if entry_of_id(name).is_some() {
+        return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
+    }
+    let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
+    let upstreams: Vec<FullUpstream> = api.list(&action, v1::LIST_UPSTREAMS.unfiltered()).await?.into_value();
+    // Registries share upstreams.
+    let mut had_entries = HashMap::new();
+    for upstreams in by_registry(&upstreams, image.registry).values() {
+        for (repository, upstreams) in meanings(&image, upstreams) {
+            let mut is_found = false;
+            for upstream in upstreams {
+                let key = (upstream, repository.clone());
+                if !had_entries.contains_key(&key) {
+                    let before = deleted.len();
+                    let entries = entries(api, &action, upstream, &repository, image.reference.as_ref()).await?;
+                    delete_entries(api, &action, entries, deleted).await?;
+                    had_entries.insert(key.clone(), deleted.len() > before);
+                }
+                is_found |= had_entries[&key];
+            }
+            if is_found {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The upstreams of each registry, or of `only` one. Those of no registry are listed under `None`.
+fn by_registry(
+    upstreams: &[FullUpstream],
+    only: Option<RegistryId>,
+) -> BTreeMap<Option<RegistryId>, Vec<(UpstreamId, UpstreamSettings)>> {
+    let mut by_registry: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for upstream in upstreams {
+        let linked = upstream.registry_upstreams.iter().map(|link| Some(RegistryId(link.registry_id)));
+        for registry in linked.chain(upstream.registry_upstreams.is_empty().then_some(None)) {
+            by_registry
+                .entry(registry)
+                .or_default()
+                .extend(upstream.naming().map(|settings| (UpstreamId(upstream.id()), settings)));
+        }
+    }
+    by_registry.retain(|registry, _| only.is_none() || *registry == only);
+    by_registry
+}
+
+/// The repositories that a name may mean in a registry, each with the upstreams that may serve it. The first one that is cached is meant.
+fn meanings(
+    image: &ImageReference,
+    upstreams: &[(UpstreamId, UpstreamSettings)],
+) -> Vec<(RepositoryName, Vec<UpstreamId>)> {
+    let settings: Vec<_> = upstreams.iter().map(|(_, settings)| settings).collect();
+    let has_hub = settings.iter().any(|settings| settings.is_docker_hub());
+    let may_serve = |settings: &UpstreamSettings| {
+        // An upstream may be a mirror of Docker Hub without saying so.
+        let may_be_hub = !has_hub && settings.stands_for.is_none();
+        image.namespace.as_ref().is_none_or(|host| settings.serves(host) || host.is_docker_hub() && may_be_hub)
+    };
+    let serving: Vec<_> = upstreams.iter().filter(|(_, settings)| may_serve(settings)).map(|(id, _)| *id).collect();
+    image.repositories(&settings, has_hub).into_iter().map(|repository| (repository, serving.clone())).collect()
+}
+
+/// The IDs of the entries that an image may have at an upstream: one, or all of a repository.
+async fn entries(
+    api: &Api,
+    action: &str,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    reference: Option<&Reference>,
+) -> Result<Vec<String>, ClientError> {
+    if let Some(reference) = reference.cloned() {
+        return Ok(vec![entry_id(&EntryRef { upstream, repository: repository.clone(), reference })]);
+    }
+    let mut entries = entries_of(api, action, upstream.0, repository, false).await?;
+    entries.extend(entries_of(api, action, upstream.0, repository, true).await?);
+    Ok(entries)
+}
+
+async fn delete_entries(
+    api: &Api,
+    action: &str,
+    entries: Vec<String>,
+    deleted: &mut Vec<String>,
+) -> Result<(), ClientError> {
+    for entry in entries {
+        match api.call(action, v4::DELETE_CACHE_ENTRY.id(entry.clone())).await {
+            Ok(_) => deleted.push(entry),
+            // It is not cached, went with its image, or belongs to another group.
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// The IDs of all entries of a repository, or of its reserved tags.
+async fn entries_of(
+    api: &Api,
+    action: &str,
+    upstream: u64,
+    repository: &RepositoryName,
+    reserved: bool,
+) -> Result<Vec<String>, ClientError> {
+    let query = CacheEntryQuery { search: Some(format!("/{repository}/")), reserved: Some(reserved) };
+    let found = match api.list(action, v4::LIST_CACHE_ENTRIES.id(upstream).fields(&query)).await {
+        Err(error) if error.is_not_found() => return Ok(Vec::new()),
+        found => found?,
+    };
+    let is_of_image = |entry: &&CacheEntry| {
+        let rest = entry.relative_path.strip_prefix(repository.as_str());
+        rest.is_some_and(|rest| rest.starts_with("/manifests/") || rest.starts_with("/blobs/"))
+    };
+    Ok(found.iter().filter(is_of_image).map(|entry| entry.id.clone()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_for_an_image_is_a_search_for_its_path() {
+        for (search, part) in [
+            ("nginx:1.27", "nginx/manifests/1.27"),
+            ("docker.io/nginx", "library/nginx"),
+            ("docker pull quay.io/team/app:1", "team/app/manifests/1"),
+            ("sha256:ab12", "sha256:ab12"),
+            ("team/app/blobs/", "team/app/blobs/"),
+        ] {
+            assert_eq!(path_part(search), part);
+        }
+    }
+
+    #[test]
+    fn a_name_is_deleted_where_a_pull_would_find_it() {
+        let upstream = |id, url: &str| (UpstreamId(id), UpstreamSettings::new("a", url.parse().unwrap()));
+        let both = [upstream(1, "https://internal.example"), upstream(2, "https://docker.io")];
+        for (image, upstreams, expected) in [
+            ("tool:1", &both[..], &[("library/tool", &[1, 2][..]), ("tool", &[1, 2])][..]),
+            ("docker.io/tool", &both, &[("library/tool", &[2])]),
+            ("internal.example/tool", &both, &[("tool", &[1])]),
+            ("docker.io/tool", &both[..1], &[("library/tool", &[1])]),
+        ] {
+            let parsed =
+                |(name, ids): &(&str, &[u64])| (name.parse().unwrap(), ids.iter().copied().map(UpstreamId).collect());
+            assert_eq!(
+                meanings(&image.parse().unwrap(), upstreams),
+                expected.iter().map(parsed).collect::<Vec<_>>(),
+                "{image}"
+            );
+        }
+    }
+}

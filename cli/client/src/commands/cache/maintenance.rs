@@ -1,0 +1,112 @@
+//! `roadstead cache gc`, `cache scrub` and `cache unused`: deletes, verifies and lists stored images.
+
+use roadstead_api::{DeletedImage, Garbage, GarbageFields, GroupName, Scrub, UnusedQuery, v1};
+use roadstead_cli_common::api::Api;
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::names::{NamedColumn, Names};
+use crate::output::{CommandOutput, ProgressLine, cell, rows, size};
+
+pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result<CommandOutput, ClientError> {
+    let mut last = Garbage::default();
+    let progress = ProgressLine::new();
+    let fields = GarbageFields { dry_run: Some(is_dry_run) };
+    let lines = api.lines("collect garbage", v1::COLLECT_GARBAGE.fields(&fields), |line: Garbage| {
+        progress.show(0, 0, format!("{} objects compared", line.listed_objects));
+        last = line;
+    });
+    lines.await?;
+    progress.end();
+    finished("the garbage collection", last.is_complete, last.error.as_deref())?;
+    let mut text = if is_dry_run { planned(&last) } else { deleted(&last) };
+    if last.young_bytes > 0 {
+        let young = size(last.young_bytes);
+        text.push_str(&format!(
+            "{young} that nothing refers to stay for now: they are younger than an hour, and may belong to running downloads.\n"
+        ));
+    }
+    Ok(CommandOutput::new(text, json!(last)))
+}
+
+fn planned(garbage: &Garbage) -> String {
+    let bytes = size(garbage.unknown_bytes);
+    format!("Would delete {} objects that nothing refers to ({bytes}). Nothing was deleted.\n", garbage.unknown_objects)
+}
+
+fn deleted(garbage: &Garbage) -> String {
+    let waiting = match garbage.reclaimable_bytes {
+        0 => String::new(),
+        bytes => format!(
+            "{} are deleted as soon as no client reads them. If they stay, the server's log has the cause.\n",
+            size(bytes)
+        ),
+    };
+    let bytes = size(garbage.unknown_bytes);
+    format!("Deleted {} objects that nothing referred to ({bytes}).\n{waiting}", garbage.unknown_objects)
+}
+
+async fn images(api: &Api, images: &[DeletedImage]) -> Result<String, ClientError> {
+    let columns: [NamedColumn<DeletedImage>; 3] = [
+        ("FREES", |image, _| size(image.bytes)),
+        ("UPSTREAM", |image, names| names.upstream(image.upstream_id)),
+        ("IMAGE", |image, _| cell(&image.image)),
+    ];
+    if images.is_empty() {
+        return Ok(String::new());
+    }
+    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+    Ok(format!("{}\n", rows(&names.columns(&columns), images)))
+}
+
+/// The server ends the lines early if it stops.
+fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<(), ClientError> {
+    match error {
+        Some(error) => Err(ClientError::Interrupted(work, cell(error))),
+        None if !is_complete => Err(ClientError::Interrupted(work, "the server has stopped".to_owned())),
+        None => Ok(()),
+    }
+}
+
+pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let mut last = Scrub::default();
+    let mut damaged = Vec::new();
+    let progress = ProgressLine::new();
+    let lines = api.lines("verify the stored objects", v1::SCRUB, |line: Scrub| {
+        progress.show(line.verified_bytes, line.total_bytes, format!("{} damaged", line.damaged_objects));
+        damaged.extend(line.damaged.clone());
+        last = line;
+    });
+    lines.await?;
+    progress.end();
+    finished("the verification", last.is_complete, last.error.as_deref())?;
+    let mut text = String::new();
+    for object in &damaged {
+        let image = object.image.as_deref().map(|image| format!(" of {}", cell(image))).unwrap_or_default();
+        let result = if object.is_repaired { "fetched again" } else { "not fetched again: the next pull tries it" };
+        text.push_str(&format!("{}{image} was missing or damaged: {result}\n", cell(&object.digest)));
+    }
+    let objects = last.verified_objects;
+    let bytes = size(last.verified_bytes);
+    let found = last.damaged_objects;
+    let repaired = last.repaired_objects;
+    text.push_str(&format!(
+        "Verified {objects} objects ({bytes}): {found} were damaged, {repaired} of them are repaired.\n"
+    ));
+    say(CommandOutput::new(text, json!({ "result": last, "damaged": damaged })));
+    if found == repaired { Ok(()) } else { Err(ClientError::NotRepaired(found - repaired)) }
+}
+
+pub(crate) async fn unused(api: &Api, days: Option<u16>, group: Option<&str>) -> Result<CommandOutput, ClientError> {
+    let query = UnusedQuery { group_id: group.map(GroupName::from), days: days.map(u64::from) };
+    let unused = api.call("list unused images", v1::SHOW_UNUSED.fields(&query)).await?;
+    let more = if unused.is_complete { "" } else { "at least " };
+    let text = format!(
+        "{}A cleanup with a limit of {} days without use would delete {more}{} entries and free {}.\n",
+        images(api, &unused.images).await?,
+        unused.days,
+        unused.entries,
+        size(unused.bytes),
+    );
+    Ok(CommandOutput::new(text, unused.into_json()))
+}

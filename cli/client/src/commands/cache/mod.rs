@@ -1,0 +1,135 @@
+//! `roadstead cache`.
+
+mod entries;
+mod explain;
+mod image_list;
+mod maintenance;
+mod warm;
+
+use roadstead_api::{
+    ExplanationQuery, GroupName, STORAGE_USES_MAX, Storage, StorageGrouping, StorageQuery, StorageUse, v1,
+};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::named;
+use roadstead_proto::image::reference::ImageReference;
+
+use self::image_list::without_pull_command;
+use crate::error::ClientError;
+use crate::find::{self, Named as _};
+use crate::names::{NamedColumn, Names};
+use crate::output::{CommandOutput, cell, optional, rows, size, time};
+use crate::shared_upstreams;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List the cache entries, newest first
+    List(entries::ListFlags),
+    /// Delete images from the cache, with the layers that no other image has
+    Delete {
+        /// Images as for `docker pull`, such as alpine:3.20, or alpine for all tags; or IDs of entries, as `cache list` shows them
+        #[arg(required = true, value_name = "IMAGE|ENTRY")]
+        images: Vec<String>,
+    },
+    /// Show the space that stored images take, the largest first
+    Du {
+        /// What the space is summed by: image, upstream, registry or group
+        #[arg(long, value_name = "OBJECT", default_value = "image", value_parser = named(StorageGrouping::ALL, StorageGrouping::name))]
+        by: StorageGrouping,
+        /// Only this group, by number or path
+        #[arg(long, value_name = "GROUP")]
+        group: Option<String>,
+    },
+    /// Show the images that a cleanup policy would delete
+    Unused {
+        /// Entries that were not used for this number of days [default: as in the cleanup policy of the group, else 30]
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=365))]
+        days: Option<u16>,
+        /// The group, by number or path [default: that of the token]
+        #[arg(long, value_name = "GROUP")]
+        group: Option<String>,
+    },
+    /// Delete what nothing refers to
+    Gc {
+        /// Only show what would be deleted
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Verify all stored objects, and fetch missing and damaged ones again
+    Scrub,
+    #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
+    Warm(warm::Flags),
+    /// Explain where an image would come from, whether it is fresh, and who may pull it
+    Explain {
+        /// The image as for `docker pull`, such as alpine:3.20, or the whole pull command
+        #[arg(required = true)]
+        image: Vec<String>,
+        /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
+        #[arg(long, value_name = "REGISTRY")]
+        registry: Option<String>,
+    },
+}
+
+pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    say(match command {
+        Command::Warm(flags) => return warm::run(api, flags, say).await,
+        Command::Unused { days, group } => maintenance::unused(api, days, group.as_deref()).await?,
+        Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
+        Command::Scrub => return maintenance::scrub(api, say).await,
+        Command::List(flags) => entries::list(api, flags).await?,
+        Command::Delete { images } => return entries::delete(api, without_pull_command(&images), say).await,
+        Command::Du { by, group } => {
+            let query = StorageQuery { group_id: group.as_deref().map(GroupName::from), group_by: Some(by) };
+            let storage = api.call("show the space in use", v1::SHOW_STORAGE.fields(&query)).await?;
+            let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
+            CommandOutput::new(space(&storage, &names), storage.into_json()).and(&shared_upstreams::note(api).await?)
+        }
+        Command::Explain { image, registry } => {
+            let words = image.join(" ");
+            let image = api.without_own_host(&words);
+            let of_name = image.parse::<ImageReference>().ok().and_then(|image| Some(image.registry?.to_string()));
+            let registry = find::registry(api, registry.or(of_name).as_deref()).await?;
+            let query = ExplanationQuery { registry_id: registry.id(), image: image.to_owned() };
+            let explanation = api.call(format!("explain {image}"), v1::EXPLAIN.fields(&query)).await?;
+            let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
+            CommandOutput::new(explain::text(&explanation, &names), explanation.into_json())
+        }
+    });
+    Ok(())
+}
+
+/// The space in use as a table, with the totals that an admin sees.
+fn space(storage: &Storage, names: &Names) -> String {
+    let columns: [NamedColumn<StorageUse>; 6] = [
+        ("SIZE", |usage, _| size(usage.bytes)),
+        ("SHARED", |usage, _| size(usage.shared_bytes)),
+        ("OBJECTS", |usage, _| cell(usage.objects)),
+        ("LAST USED", |usage, _| time(&usage.last_used_at)),
+        ("OF", |usage, names| match (usage.registry_id, usage.upstream_id) {
+            (Some(id), _) => format!("registry {}, upstreams of {}", names.registry(id), names.group(usage.group_id)),
+            (None, Some(id)) => format!("upstream {}", names.upstream(id)),
+            (None, None) => format!("group {}", names.group(usage.group_id)),
+        }),
+        ("IMAGE", |usage, _| optional(usage.image.as_ref())),
+    ];
+    let mut text = if storage.uses.is_empty() {
+        "Nothing is stored.\n".to_owned()
+    } else {
+        rows(&names.columns(&columns), &storage.uses)
+    };
+    if let Some(used) = storage.used_bytes {
+        let limit = storage.limit_bytes.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
+        let reclaimable = size(storage.reclaimable_bytes.unwrap_or_default());
+        let region = cell(&storage.region);
+        text.push_str(&format!(
+            "\nRegion {region}: {}{limit} in use, {reclaimable} of it about to be deleted.\n",
+            size(used)
+        ));
+    }
+    if storage.uses.len() == STORAGE_USES_MAX {
+        text.push_str(&format!("\nThe list has the {STORAGE_USES_MAX} largest.\n"));
+    }
+    if !storage.is_complete {
+        text.push_str("\nThere are more objects than could be counted in ten seconds: the sums are too small.\n");
+    }
+    text
+}

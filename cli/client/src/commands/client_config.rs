@@ -1,0 +1,151 @@
+//! `roadstead client-config`: the configuration with which a client pulls images of Docker Hub through the server.
+
+use roadstead_api::FullRegistry;
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::exit::progress;
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::find::{self, Named as _};
+use crate::output::CommandOutput;
+use crate::runtimes::{Address, ConfigurationSnippet, Runtime};
+
+pub(crate) const LONG_ABOUT: &str = "\
+Print the configuration with which a client pulls images of Docker Hub through the server.
+
+The configuration goes to standard output, and the file that it belongs to goes to standard error. The address is that
+of --url. Configure it on each machine that runs the client. All of these clients can also pull by names with the prefix
+of the registry.";
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    #[arg(value_enum, value_name = "CLIENT")]
+    client: ConfiguredClient,
+    /// The registry that the client uses, by number or name [default: number 1, or the only one that the token can read]
+    #[arg(long, value_name = "REGISTRY")]
+    registry: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum ConfiguredClient {
+    /// The Docker engine
+    Docker,
+    /// containerd, also of Kubernetes
+    Containerd,
+    /// podman, buildah and skopeo
+    Podman,
+    /// buildkitd, also of `docker buildx create`
+    Buildkit,
+    /// k3s and RKE2
+    K3s,
+    /// The arguments of kaniko's executor
+    Kaniko,
+}
+
+impl ConfiguredClient {
+    fn configuration(self, address: &Address) -> ConfigurationSnippet {
+        let Address { host, url, plain, registry, .. } = address;
+        let prefix = address.prefix();
+        let (path, content) = match self {
+            Self::Docker => return Runtime::Docker.paste(address, None),
+            Self::Containerd => return Runtime::Containerd.paste(address, None),
+            Self::Podman => return Runtime::Podman.paste(address, None),
+            Self::Buildkit => {
+                let http = if *plain { format!("\n[registry.\"{host}\"]\n  http = true\n") } else { String::new() };
+                let content = format!("[registry.\"docker.io\"]\n  mirrors = [\"{prefix}\"]\n{http}");
+                ("/etc/buildkit/buildkitd.toml", content)
+            }
+            Self::K3s => {
+                let rewrite = format!("\"^(.*)$\": \"virtual_registries/container/{registry}/$1\"");
+                let content = format!(
+                    "mirrors:\n  docker.io:\n    endpoint:\n      - \"{url}\"\n    rewrite:\n      {rewrite}\n"
+                );
+                ("/etc/rancher/k3s/registries.yaml", content)
+            }
+            Self::Kaniko => {
+                let http = if *plain { format!("--insecure-registry={host}\n") } else { String::new() };
+                ("the arguments of /kaniko/executor", format!("--registry-map=index.docker.io={prefix}\n{http}"))
+            }
+        };
+        ConfigurationSnippet { path, content }
+    }
+
+    /// What the configuration does not contain, but may need.
+    fn advice(self, address: &Address, has_private_authority: bool) -> Vec<String> {
+        let Address { host, url, .. } = address;
+        let mut advice = Vec::new();
+        if self == Self::Docker {
+            advice.push(format!("Before version 25, Docker needs the address without the path: {url}"));
+            advice.push(format!(
+                "Docker sends no credentials to a mirror. If pulls need a token, use names such as {}/library/alpine",
+                address.prefix()
+            ));
+        }
+        if self == Self::Containerd {
+            advice.push("If pulls need a token, add [host.\"…\".header] with authorization = \"Basic \" and the base64 of ci:TOKEN".to_owned());
+        }
+        if has_private_authority {
+            advice.push(match self {
+                Self::Docker => format!("Copy the certificate authority to /etc/docker/certs.d/{host}/ca.crt"),
+                Self::Podman => format!("Copy the certificate authority to /etc/containers/certs.d/{host}/ca.crt"),
+                Self::Containerd => "Add the certificate authority below [host.…]: ca = \"/path/to/ca.pem\"".to_owned(),
+                Self::Buildkit => {
+                    format!("Add the certificate authority: [registry.\"{host}\"] with ca = [\"/path/to/ca.pem\"]")
+                }
+                Self::K3s => {
+                    format!(
+                        "Add the certificate authority: configs: {{\"{host}\": {{tls: {{ca_file: /path/to/ca.pem}}}}}}"
+                    )
+                }
+                Self::Kaniko => format!("Add the certificate authority: --registry-certificate={host}=/path/to/ca.pem"),
+            });
+        }
+        advice
+    }
+}
+
+pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
+    // No request is sent for a number, so that no token is needed on the machine.
+    let registry = match flags.registry.as_deref() {
+        Some(name) => find::number::<FullRegistry>(api, name).await?,
+        None if api.has_token() => find::registry(api, None).await?.id(),
+        None => 1,
+    };
+    let address = Address::of(api.address(), registry);
+    let ConfigurationSnippet { path, content } = flags.client.configuration(&address);
+    for line in flags.client.advice(&address, api.has_private_authority()) {
+        progress(format_args!("{line}"));
+    }
+    progress(format_args!("For {path}:"));
+    let json = json!({"path": path, "content": content});
+    Ok(CommandOutput::new(content, json))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum as _;
+    use url::Url;
+
+    use super::*;
+
+    #[test]
+    fn each_client_has_the_prefix_and_accepts_plain_http_only_if_needed() {
+        let configuration = |client: ConfiguredClient, url: &str| {
+            client.configuration(&Address::of(&Url::parse(url).unwrap(), 7)).content
+        };
+        for client in ConfiguredClient::value_variants() {
+            let plain = configuration(*client, "http://roadstead.example:8080");
+            assert!(plain.contains("virtual_registries/container/7"), "{plain}");
+            let secure = configuration(*client, "https://roadstead.example");
+            assert!(
+                !secure.contains("http://") && !secure.contains("insecure") && !secure.contains("http ="),
+                "{secure}"
+            );
+        }
+        assert_eq!(
+            configuration(ConfiguredClient::Buildkit, "http://roadstead.example:8080"),
+            "[registry.\"docker.io\"]\n  mirrors = [\"roadstead.example:8080/virtual_registries/container/7\"]\n\n\
+             [registry.\"roadstead.example:8080\"]\n  http = true\n"
+        );
+    }
+}

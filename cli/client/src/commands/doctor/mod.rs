@@ -1,0 +1,390 @@
+//! `roadstead doctor`.
+
+mod namespaces;
+mod pull;
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use roadstead_api::{Expiry, FullRegistry, FullUpstream, v1};
+use roadstead_cli_common::api::{Api, Readiness, Received};
+use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
+use roadstead_cli_common::exit::sentence;
+use roadstead_cli_common::text_forms::shown;
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
+use roadstead_proto::text::shell_word;
+use roadstead_proto::time::Timestamp;
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::find::{Named as _, registry};
+use crate::names::{self, Names};
+use crate::output::{CommandOutput, cell};
+use crate::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, Runtime, containerd};
+use crate::upstream_failure;
+
+pub(crate) const LONG_ABOUT: &str = "\
+Check a server, and whether this machine pulls through it.
+
+Checks that the server responds, that the token is valid, that no certificate or token expires soon, and that the registry has
+upstreams, none of which fails at any gateway.
+Then checks the configuration of each installed client (docker, podman, containerd), and prints the missing settings.
+Changes nothing. With --pull, pulls an image and verifies that the server has served it: by its name at Docker Hub if the client's
+configuration uses Roadstead as a mirror, else with the prefix.";
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The registry that clients should use, by number or name [default: number 1, or the only one that the token sees]
+    #[arg(long, value_name = "REGISTRY")]
+    registry: Option<String>,
+    /// Pull this image, named as for `docker pull`, and verify that the server has served it
+    #[arg(long, value_name = "IMAGE")]
+    pull: Option<String>,
+    /// The client that pulls it [default: the first installed one]
+    #[arg(long, value_enum, value_name = "CLIENT", requires = "pull")]
+    with: Option<Runtime>,
+}
+
+/// A certificate or token that expires earlier should have been replaced.
+const DAYS_LEFT_MIN: i64 = 14;
+/// Most certificates and tokens that are reported.
+const EXPIRIES_MAX: usize = 100;
+
+/// Replaces `/etc` in tests.
+const ETC_VARIABLE: &str = "ROADSTEAD_DOCTOR_ETC";
+
+#[derive(Debug)]
+pub(crate) struct Task {
+    registry: Option<String>,
+    pull: Option<String>,
+    with: Option<Runtime>,
+    machine: Machine,
+}
+
+pub fn plan(flags: Flags, variable: &impl Fn(&str) -> Option<OsString>) -> Task {
+    let search = variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default();
+    let etc = variable(ETC_VARIABLE).map_or_else(|| PathBuf::from("/etc"), PathBuf::from);
+    let machine = Machine { etc, home: variable("HOME").map(PathBuf::from), search };
+    Task { registry: flags.registry, pull: flags.pull, with: flags.with, machine }
+}
+
+/// Result of one check.
+#[derive(Debug)]
+struct Check {
+    what: String,
+    /// `None`: information without a verdict.
+    well: Option<bool>,
+    says: String,
+    paste: Option<ConfigurationSnippet>,
+}
+
+impl Check {
+    fn new(what: impl Into<String>, well: impl Into<Option<bool>>, says: impl Into<String>) -> Self {
+        Self { what: what.into(), well: well.into(), says: says.into(), paste: None }
+    }
+
+    fn failed(what: impl Into<String>, error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::new(what, false, sentence(error))
+    }
+}
+
+pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let (mut checks, registry, names) = server(api, task.registry.as_deref()).await;
+    // If the registry is unknown, the snippets are for the one that the first start creates.
+    let number =
+        registry.as_ref().map(|registry| registry.id()).or_else(|| task.registry.as_ref()?.parse().ok()).unwrap_or(1);
+    let address = Address::of(api.address(), number);
+    let installed: Vec<(Runtime, PathBuf, io::Result<MirrorState>)> = Runtime::ALL
+        .into_iter()
+        .filter_map(|one| Some((one, one.find(&task.machine)?, one.leads(&task.machine, &address))))
+        .collect();
+    let mut upstreams = Vec::new();
+    if let Some(registry) = &registry {
+        upstreams = namespaces::upstreams(api, registry).await;
+        checks.extend(namespaces::patterns(&upstreams));
+        let implies_hub = UpstreamSettings::implies_hub(upstreams.iter());
+        checks.extend(namespaces::refused_mirror_requests(api, registry, implies_hub).await);
+    }
+    let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry, &upstreams, &names));
+    checks.extend(
+        installed.iter().map(|(runtime, program, leads)| client((*runtime, program), leads, &address, mirror.as_ref())),
+    );
+    if installed.is_empty() {
+        checks.push(Check::new("clients", None, "docker, podman and ctr are not installed"));
+    }
+    if let Some(name) = &task.pull {
+        let (image, may_be_of_hub) = &namespaces::pulled(api.without_own_host(name), &upstreams)?;
+        let chosen = installed.iter().find(|(one, ..)| task.with.is_none_or(|with| with == *one));
+        checks.push(match chosen {
+            Some((runtime, program, leads)) => {
+                let by_hub = leads.as_ref().is_ok_and(|leads| {
+                    let bare = matches!(leads, MirrorState::Here { bare: true, .. });
+                    *may_be_of_hub
+                        && leads.hub()
+                        && mirror
+                            .as_ref()
+                            .is_none_or(|mirror| mirror.answers(runtime.names_registry(program), bare, HUB))
+                });
+                let words = if by_hub {
+                    runtime.pull_of_hub(&task.machine, image)
+                } else {
+                    runtime.pull_by_prefix(&address, image)
+                };
+                pull::pull(api, number, image, &pull::PullingClient { program, words }).await
+            }
+            None => Check::new("pull", false, "the selected client is not installed"),
+        });
+    }
+    let failed = checks.iter().filter(|check| check.well == Some(false)).count();
+    say(answer(&checks));
+    if failed == 0 { Ok(()) } else { Err(ClientError::FailedChecks(failed)) }
+}
+
+/// Whether the server is ready, which of its dependencies are unavailable, and how long its certificate is valid.
+fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Check> {
+    let Readiness { status, text, certificate_expires_at } = readiness;
+    if !status.is_success() {
+        return vec![Check::new("server", false, format!("{url} answers {status}: {}", text.trim()))];
+    }
+    let mut checks = vec![Check::new("server", true, format!("{url} is ready"))];
+    // The first line says that it is ready.
+    checks.extend(text.lines().skip(1).map(|problem| Check::new("server", false, problem)));
+    checks.extend(certificate_expires_at.map(|expires_at| {
+        let days = now.days_until(expires_at);
+        Check::new("certificate", days >= DAYS_LEFT_MIN, format!("it is valid for {days} days"))
+    }));
+    checks
+}
+
+/// Checks the server and the selected registry. Skips checks that depend on a failed one.
+async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<FullRegistry>>, Names) {
+    let mut checks = Vec::new();
+    match api.readiness("check the server").await {
+        Ok(readiness) => checks.extend(readiness_checks(api.url(), &readiness, SystemClock.now())),
+        Err(error) => return (vec![Check::failed("server", &error)], None, Names::default()),
+    }
+    match api.call("check the token", v1::WHOAMI).await {
+        Ok(caller) => {
+            let says = format!("`{}` has the role {}", cell(&caller.name), caller.role);
+            checks.push(Check::new("token", true, says));
+        }
+        Err(error) => {
+            checks.push(Check::failed("token", &error));
+            return (checks, None, Names::default());
+        }
+    }
+    // If these lists cannot be read, the check of the registry fails too.
+    let names = async { Names::of_groups(api).await?.with_registries(api).await }.await.unwrap_or_default();
+    checks.extend(expiries(api, &names).await);
+    match registry(api, name).await {
+        Ok(found) => {
+            let upstreams = found.registry_upstreams.len();
+            let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
+            let says = format!(
+                "registry `{}` has {upstreams} upstream{}; {open}",
+                names.registry(found.id()),
+                if upstreams == 1 { "" } else { "s" }
+            );
+            checks.push(Check::new("registry", upstreams > 0, says));
+            checks.extend(upstream_checks(api, &found, name.is_none(), &names).await);
+            (checks, Some(found), names)
+        }
+        Err(error) => {
+            checks.push(Check::failed("registry", &error));
+            (checks, None, names)
+        }
+    }
+}
+
+/// Reports the certificates and tokens that expire soon, as far as the caller may see them.
+async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
+    let all = match api.list_first(EXPIRIES_MAX, "list what expires", v1::LIST_EXPIRIES).await {
+        Ok(all) => all,
+        Err(error) => return vec![Check::failed("expiry", &error)],
+    };
+    let check = |Expiry { kind, name, group_id, days_left, .. }: &Expiry| {
+        let group = group_id.map(|group| format!(" of group `{}`", names.group(group))).unwrap_or_default();
+        let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
+        let remedy = if kind == "token" { "create a new one for its clients, and revoke it" } else { "replace it" };
+        let says = format!("the {kind} `{}`{group} {when}: {remedy}", cell(name));
+        Check::new("expiry", (*days_left < DAYS_LEFT_MIN).then_some(false), says)
+    };
+    all.iter().filter(|expiry| expiry.days_left < EXPIRY_WARNING_DAYS).map(check).collect()
+}
+
+/// Reports the upstreams that fail: those of a registry, or `of_all` registries that the token sees. Warns about private ones without `owns`, which may be intended.
+async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names: &Names) -> Vec<Check> {
+    let all = match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
+        Ok(all) => all,
+        Err(error) => return vec![Check::failed("upstreams", &error)],
+    };
+    let mut links = registry.registry_upstreams.clone();
+    links.sort_by_key(|link| link.position);
+    let upstreams = links.iter().filter_map(|link| all.iter().find(|upstream| upstream.id() == link.upstream_id));
+    let labels = names.labels(&all);
+    let is_checked = |upstream: &&FullUpstream| of_all || links.iter().any(|link| link.upstream_id == upstream.id());
+    let failing = all.iter().filter(is_checked).filter_map(|upstream| {
+        let says = upstream_failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
+        Some(Check::new("upstream", false, says))
+    });
+    let ordered = upstreams.filter_map(|FullUpstream { common, owns, .. }| {
+        let has_credentials = common.username.is_some();
+        let owns_names = !owns.is_empty();
+        Some(OrderedUpstream { name: &common.name, url: common.url.parse().ok()?, has_credentials, owns_names })
+    });
+    let check = |warning| Check::new("order", None, format!("warning: {warning}"));
+    failing.chain(dependency_confusion::warnings(ordered).into_iter().map(check)).collect()
+}
+
+/// What a registry serves as a mirror.
+struct MirrorCheck {
+    registry: String,
+    /// Registries whose images it serves.
+    names: Vec<String>,
+    /// Whether it has a single upstream, which serves Docker Hub to clients that use the registry prefix.
+    implies_hub: bool,
+    /// Whether it also serves requests without a registry prefix.
+    is_default: bool,
+    needs_token: bool,
+}
+
+impl MirrorCheck {
+    fn of(registry: &FullRegistry, upstreams: &[UpstreamSettings], names: &Names) -> Self {
+        Self {
+            registry: names.registry(registry.id()),
+            implies_hub: UpstreamSettings::implies_hub(upstreams.iter()),
+            names: registry.mirrors.clone(),
+            is_default: registry.default_mirror,
+            needs_token: registry.needs_token,
+        }
+    }
+
+    /// Whether it serves images of the registry `name` to a client, which may send that name.
+    fn answers(&self, sends_name: bool, bare: bool, name: &str) -> bool {
+        let is_implied = name == HUB && self.implies_hub && !bare;
+        let has_name = is_implied || name == containerd::ANY || self.names.iter().any(|known| known == name);
+        (!bare || self.is_default) && (!sends_name || has_name)
+    }
+}
+
+/// Checks a client of this machine. A client that does not use Roadstead is not a failure: that may be intended.
+fn client(
+    (runtime, program): (Runtime, &Path),
+    leads: &io::Result<MirrorState>,
+    address: &Address,
+    mirror: Option<&MirrorCheck>,
+) -> Check {
+    if runtime == Runtime::Docker && leads.is_ok() && mirror.is_some_and(|mirror| mirror.needs_token) {
+        let says = format!(
+            "it sends no credentials to a mirror, and pulls need a token: use names such as {}/library/alpine after `roadstead login`",
+            address.prefix()
+        );
+        return Check::new(runtime.name(), None, says);
+    }
+    match leads {
+        Ok(MirrorState::Here { names, by, bare }) => {
+            let says = format!("it pulls images of {}, by `{by}`, through Roadstead", names.join(", "));
+            let here = Check::new(runtime.name(), true, says);
+            let Some(mirror) = mirror else { return here };
+            let sends_name = runtime.names_registry(program);
+            let missing: Vec<&str> =
+                names.iter().map(String::as_str).filter(|name| !mirror.answers(sends_name, *bare, name)).collect();
+            let (registry, missing) = match missing.as_slice() {
+                [] => return here,
+                missing => (&mirror.registry, missing.join(", ")),
+            };
+            if *bare && !mirror.is_default {
+                let says =
+                    format!("its `{by}` uses the registry of `serve --mirror-registry`, which is not `{registry}`");
+                return Check::new(runtime.name(), None, says);
+            }
+            let says = format!(
+                "its `{by}` sends pulls of {missing} to Roadstead, but registry `{registry}` has no such upstream, so the client \
+                 pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {}`, or mark a mirror \
+                 with `roadstead upstream update NAME --stands-for REGISTRY`",
+                shell_word(registry)
+            );
+            Check::new(runtime.name(), false, says)
+        }
+        Ok(MirrorState::Elsewhere(why)) => {
+            let paste = Some(runtime.paste(address, Some(program)));
+            Check { paste, ..Check::new(runtime.name(), None, format!("it does not pull through Roadstead: {why}")) }
+        }
+        Err(error) => {
+            // The client cannot read an invalid file either. A file that this user may not read can be valid.
+            let well = (error.kind() == io::ErrorKind::InvalidData).then_some(false);
+            Check::new(runtime.name(), well, format!("its configuration cannot be read: {error}"))
+        }
+    }
+}
+
+fn answer(checks: &[Check]) -> CommandOutput {
+    let width = checks.iter().map(|check| check.what.len()).max().unwrap_or(0);
+    let mut text = String::new();
+    for check in checks {
+        let mark = match check.well {
+            Some(true) => "ok",
+            Some(false) => "NO",
+            None => "--",
+        };
+        text.push_str(&format!("{mark}  {:<width$}  {}\n", check.what, shown(&check.says)));
+    }
+    for check in checks {
+        if let Some(ConfigurationSnippet { path, content }) = &check.paste {
+            text.push_str(&format!("\nFor {}, add to {path}:\n\n{content}", check.what));
+        }
+    }
+    let json = checks.iter().map(|check| {
+        let paste = check.paste.as_ref().map(|paste| json!({"path": paste.path, "content": paste.content}));
+        json!({"check": check.what, "well": check.well, "says": check.says, "paste": paste})
+    });
+    CommandOutput::new(text, json.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use roadstead_cli_common::arguments::Format;
+
+    #[test]
+    fn an_unavailable_bucket_and_an_old_certificate_are_found() {
+        let now = Timestamp(1_700_000_000_000);
+        let readiness = Readiness {
+            status: reqwest::StatusCode::OK,
+            text: "ready\nthe object store does not answer\n".to_owned(),
+            certificate_expires_at: Some(now.after(std::time::Duration::from_secs(3 * 24 * 3600))),
+        };
+        let checks = readiness_checks("https://a.example", &readiness, now);
+        let found: Vec<_> = checks.iter().map(|check| (check.well, check.says.as_str())).collect();
+        assert_eq!(
+            found,
+            [
+                (Some(true), "https://a.example is ready"),
+                (Some(false), "the object store does not answer"),
+                (Some(false), "it is valid for 3 days"),
+            ]
+        );
+    }
+
+    #[test]
+    fn what_is_wrong_stands_out_and_what_to_paste_comes_last() {
+        let checks = [
+            Check::new("server", true, "http://127.0.0.1:8080 lives"),
+            Check {
+                paste: Some(ConfigurationSnippet { path: "/etc/docker/daemon.json", content: "{}\n".to_owned() }),
+                ..Check::new("docker", None, "it does not")
+            },
+            Check::new("pull", false, "it fails"),
+        ];
+        let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n\
+                    \nFor docker, add to /etc/docker/daemon.json:\n\n{}\n";
+        assert_eq!(answer(&checks).shown(Format::Table), text);
+        let json: Value = serde_json::from_str(&answer(&checks).shown(Format::Json)).unwrap();
+        assert_eq!(json[2], json!({"check": "pull", "well": false, "says": "it fails", "paste": null}));
+    }
+}

@@ -1,0 +1,107 @@
+//! Checks that the names of registries, in mirror requests and in patterns, lead to upstreams.
+
+use roadstead_api::{AuditQuery, FullRegistry, FullUpstream, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1};
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::rule::ImagePattern;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::image::reference::{ImageReference, without_registry};
+use roadstead_proto::text::shell_word;
+
+use super::Check;
+use crate::error::ClientError;
+use crate::find::Named as _;
+use crate::names;
+use crate::output::{cell, seconds};
+use crate::runtimes::HUB;
+
+/// How far back refused mirror requests are reported.
+const REFUSALS_OF: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
+/// Refused requests that are read, newest first.
+const REFUSALS_READ: usize = 100;
+
+/// The upstreams of a registry, in no order. Empty if they cannot be read, which another check reports.
+pub(super) async fn upstreams(api: &Api, registry: &FullRegistry) -> Vec<UpstreamSettings> {
+    let all = names::all::<FullUpstream>(api).await;
+    let is_linked =
+        |upstream: &&FullUpstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id());
+    all.iter().flat_map(|all| all.iter()).filter(is_linked).filter_map(FullUpstream::naming).collect()
+}
+
+/// Reports the registries for which clients were refused, at any gateway, and that still have no upstream. It needs a token that
+/// may read the audit log.
+pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, implies_hub: bool) -> Vec<Check> {
+    let from = Time::from(SystemClock.now().before(REFUSALS_OF)).to_string();
+    let mut records = Vec::new();
+    // Refusals for other registries must not hide those for Docker Hub.
+    for error in [&format!("{UNKNOWN_NAMESPACE}{HUB}"), UNKNOWN_NAMESPACE] {
+        let query = AuditQuery {
+            registry_id: Some(registry.id()),
+            error: Some(error.to_owned()),
+            from: Some(from.clone()),
+            ..AuditQuery::default()
+        };
+        match api.list_first(REFUSALS_READ, "read the audit log", v1::LIST_AUDIT_RECORDS.fields(&query)).await {
+            Ok(found) => records.extend(found.into_value()),
+            Err(ApiError::Forbidden { .. } | ApiError::NotFound { .. }) => return Vec::new(),
+            Err(error) => return vec![Check::failed("mirror", &error)],
+        }
+    }
+    let mut known = registry.mirrors.clone();
+    let mut checks = Vec::new();
+    for record in &records {
+        let RecordBody::Pull(pull) = &record.body else { continue };
+        let Some(cause) = pull.error.as_ref().and_then(|error| error.strip_prefix(UNKNOWN_NAMESPACE)) else { continue };
+        // Other errors begin with the name of an upstream, which may imitate this one.
+        let Ok(name) = cause.trim_end_matches(WITHOUT_PATH).parse::<Namespace>() else { continue };
+        if known.iter().any(|known| known == name.as_str()) || implies_hub && cause == HUB {
+            continue;
+        }
+        known.push(name.to_string());
+        let says = format!(
+            "clients pull images of {name} past the cache, last {} at {}: no upstream stands for it; add one, or mark a mirror \
+             with `roadstead upstream update NAME --stands-for {}`",
+            cell(&pull.image),
+            seconds(&record.at),
+            shell_word(&name),
+        );
+        // containerd can be configured to try the mirror for every registry.
+        checks.push(Check::new("mirror", name.is_docker_hub().then_some(false), says));
+    }
+    checks
+}
+
+/// Warns about patterns that would mean images of Docker Hub, at an upstream that may be a mirror of it without saying so.
+pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
+    let is_meant_for_hub = |pattern: &&ImagePattern| {
+        let is_short =
+            UpstreamSettings::implies_hub(upstreams.iter()) && pattern.at(&[Namespace::docker_hub()]).is_some();
+        is_short || pattern.as_str().starts_with("docker.io/")
+    };
+    let warning = |upstream: &UpstreamSettings| {
+        let of_rules = upstream.rules.as_slice().iter().map(|rule| &rule.image);
+        let pattern = of_rules.chain(upstream.owns.patterns()).find(is_meant_for_hub)?;
+        let says = format!(
+            "warning: the pattern `{}` of upstream `{}` matches no official image; if the upstream is a mirror of Docker Hub, set \
+             `--stands-for docker.io`",
+            pattern.as_str(),
+            cell(&upstream.name)
+        );
+        Some(Check::new("patterns", None, says))
+    };
+    upstreams.iter().filter(|upstream| !upstream.is_docker_hub()).filter_map(warning).collect()
+}
+
+/// The name below the registry's prefix that a name means, and whether it may be pulled from Docker Hub.
+pub(super) fn pulled(name: &str, upstreams: &[UpstreamSettings]) -> Result<(String, bool), ClientError> {
+    let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
+    let other_host = image.namespace.as_ref().filter(|host| !host.is_docker_hub());
+    if let Some(host) = other_host.filter(|host| !upstreams.iter().any(|upstream| upstream.serves(host))) {
+        return Err(ClientError::UnknownHost(host.to_string()));
+    }
+    let has_hub = upstreams.iter().any(UpstreamSettings::is_docker_hub);
+    let repository = image.repositories(&upstreams.iter().collect::<Vec<_>>(), has_hub).swap_remove(0);
+    let suffix = without_registry(name).trim_start_matches(|char| !matches!(char, ':' | '@'));
+    Ok((format!("{repository}{suffix}"), other_host.is_none()))
+}

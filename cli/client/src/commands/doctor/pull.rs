@@ -1,0 +1,89 @@
+//! Pulls an image with a client of this machine and checks that it came through the server.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use roadstead_api::{Pulled, PulledQuery, v1};
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::shown;
+use roadstead_proto::text::shell_word;
+
+use super::Check;
+
+/// Time limit for a pull to appear in the audit log of the gateway that served it. Its record is written as soon as it ends.
+const AUDITED_WITHIN: Duration = Duration::from_secs(10);
+/// Poll interval.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// A client and its pull command.
+pub(super) struct PullingClient<'a> {
+    pub(super) program: &'a Path,
+    /// Arguments. The image name comes last.
+    pub(super) words: Vec<String>,
+}
+
+/// Pulls the image and checks whether this server has served it.
+pub(super) async fn pull(api: &Api, registry: u64, image: &str, client: &PullingClient<'_>) -> Check {
+    let PullingClient { program, words } = client;
+    let command =
+        format!("{} {}", shell_word(program.display()), words.iter().map(shell_word).collect::<Vec<_>>().join(" "));
+    let before = match pulled(api, registry, image, None).await {
+        Ok(before) => Some(before),
+        // The registry does not exist. Another check reports that.
+        Err(error) if error.is_not_found() => None,
+        Err(error) => return Check::failed("pull", &error),
+    };
+    progress(format_args!("$ {command}"));
+    let output = Command::new(program).args(words).stdin(Stdio::null()).output();
+    match output {
+        Err(error) => return Check::new("pull", false, format!("`{command}` cannot be started: {error}")),
+        Ok(output) if !output.status.success() => {
+            let said = String::from_utf8_lossy(&output.stderr);
+            let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no error message");
+            return Check::new("pull", false, format!("`{command}` fails: {}", shown(last)));
+        }
+        Ok(_) => {}
+    }
+    let Some(before) = before else {
+        return Check::new(
+            "pull",
+            None,
+            format!("`{command}` works, but the server does not say whether it has served it"),
+        );
+    };
+    match is_served(api, registry, image, &before).await {
+        Ok(true) => Check::new("pull", true, format!("`{command}` was served by Roadstead: it is in the audit log")),
+        Ok(false) => {
+            let says = format!(
+                "`{command}` came from elsewhere: the server has not given it; an engine reads its configuration when it starts"
+            );
+            Check::new("pull", false, says)
+        }
+        Err(error) => Check::failed("pull", &error),
+    }
+}
+
+/// Waits until the server reports a pull since the time of `before`.
+async fn is_served(api: &Api, registry: u64, image: &str, before: &Pulled) -> Result<bool, ApiError> {
+    let deadline = Instant::now() + AUDITED_WITHIN + Duration::from_secs(before.delay_seconds.min(3600));
+    if before.delay_seconds > 0 {
+        progress(format_args!(
+            "If another gateway has served the pull, its record takes up to {} s.",
+            before.delay_seconds
+        ));
+    }
+    while !pulled(api, registry, image, Some(before.now_ms)).await?.pulled {
+        if Instant::now() > deadline {
+            return Ok(false);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(true)
+}
+
+async fn pulled(api: &Api, registry: u64, image: &str, since_ms: Option<u64>) -> Result<Pulled, ApiError> {
+    let query = PulledQuery { registry_id: registry, image: image.to_owned(), since_ms };
+    Ok(api.call("look for the pull", v1::SHOW_PULLED.fields(&query)).await?.into_value())
+}

@@ -1,0 +1,47 @@
+//! `roadstead export`.
+
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::shown;
+use serde_json::json;
+
+use super::apply::render;
+use super::apply::server_state::ServerState;
+use crate::error::{ClientError, FindError};
+use crate::output::CommandOutput;
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Only this group, by number or path
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+    /// The language of the file
+    #[arg(long, value_enum, default_value_t)]
+    format: FileFormat,
+}
+
+#[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
+enum FileFormat {
+    /// Registries and upstreams, for `roadstead apply`
+    #[default]
+    Toml,
+    /// All objects, with import blocks, for the provider of `roadstead terraform-provider install`
+    Terraform,
+}
+
+pub async fn run(api: &Api, flags: &Flags) -> Result<CommandOutput, ClientError> {
+    let actual = ServerState::fetch(api).await?;
+    let group = match &flags.group {
+        None => None,
+        Some(name) => {
+            let advice = "; see `roadstead group list`".to_owned();
+            let absent = || FindError::Absent { kind: "group", name: shown(name), advice };
+            let exists = |id: &u64| actual.has_group(*id);
+            Some(actual.group(name).filter(exists).ok_or_else(absent)?)
+        }
+    };
+    let file = match flags.format {
+        FileFormat::Toml => render::file(&actual, group)?,
+        FileFormat::Terraform => roadstead_terraform::export::code(api, group).await?,
+    };
+    Ok(CommandOutput::new(file.clone(), json!({ "file": file })))
+}

@@ -1,0 +1,82 @@
+//! `roadstead key`: the keys that encrypt secrets, and those that sign tokens.
+
+use roadstead_api::{Resealed, SigningKey, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::UNKNOWN;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::digest::encode_hex;
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::output::{Column, CommandOutput, cell, time, time_or, yes_or_no};
+
+/// A secret key is a key for AES-256.
+const SECRET_KEY_BYTES: usize = 32;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Print a new secret key, without changing anything; put it before the old one in the key file of every gateway
+    New,
+    /// Show which secret keys encrypt the stored passwords and signing keys
+    Sealed,
+    /// Encrypt all stored secrets with the first key of the gateway's key file
+    Reseal,
+    /// List the keys that sign the tokens of /jwt/auth
+    Signing,
+    /// Add a signing key, which signs from now on
+    Renew,
+    /// Retire a signing key; the tokens that it signed remain valid for up to five minutes
+    Retire {
+        /// Its number
+        key: u64,
+    },
+}
+
+pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+    Ok(match command {
+        Command::New => {
+            let mut bytes = [0; SECRET_KEY_BYTES];
+            getrandom::fill(&mut bytes).map_err(ClientError::Key)?;
+            let key = Secret::new(encode_hex(&bytes));
+            CommandOutput::new(format!("{}\n", key.expose()), json!({ "key": key.expose() }))
+        }
+        Command::Sealed => {
+            let secrets = api.call("show the secret keys", v1::SHOW_SECRETS).await?;
+            let text = format!("The gateway encrypts with key {}.\n", cell(&secrets.current_key));
+            let lines = secrets.sealed_under.iter().map(|key| format!("{:>8} under {}\n", key.count, cell(&key.key)));
+            let text = text + &lines.collect::<String>();
+            CommandOutput::new(text, secrets.into_json())
+        }
+        Command::Reseal => {
+            let result = api.call("encrypt the secrets again", v1::RESEAL_SECRETS).await?;
+            let Resealed { resealed, left } = *result;
+            let next = if left == 0 {
+                "Once every gateway has the new key first in its key file, the old key can be removed from the files."
+            } else {
+                "Those left are encrypted with a key that is not in this gateway's key file, or were changed at the same time: \
+                 add the key, or try again."
+            };
+            let text = format!("Encrypted {resealed} secrets again, {left} are left. {next}\n");
+            CommandOutput::new(text, result.into_json())
+        }
+        Command::Signing => {
+            let all = api.list("list the signing keys", v1::LIST_SIGNING_KEYS).await?;
+            CommandOutput::list(&COLUMNS, all, "No signing keys yet; the first gateway that starts creates one.")
+        }
+        Command::Renew => {
+            let created = api.call("add a signing key", v1::CREATE_SIGNING_KEY).await?;
+            CommandOutput::one(&COLUMNS, created)
+        }
+        Command::Retire { key } => {
+            api.call(format!("retire signing key {key}"), v1::RETIRE_SIGNING_KEY.id(key)).await?;
+            CommandOutput::new(format!("Retired signing key {key}.\n"), json!({ "retired": key }))
+        }
+    })
+}
+
+const COLUMNS: [Column<SigningKey>; 4] = [
+    ("ID", |key| cell(key.id)),
+    ("CREATED", |key| time(&key.created_at)),
+    ("RETIRED", |key| time_or(key.retired_at.as_ref(), UNKNOWN)),
+    ("SIGNS", |key| yes_or_no(key.signs)),
+];

@@ -1,0 +1,201 @@
+//! `roadstead login` and `logout`: the token of the user, and the configuration of docker that leads to it.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _, Read as _};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use roadstead_api::v1;
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::connection::{CA_VARIABLE, ServerAccess, ServerAccessError, TOKEN_VARIABLE, server_url};
+use roadstead_cli_common::private_file;
+use roadstead_cli_common::private_folder::create_private;
+use roadstead_cli_common::saved_logins::{Login, Logins, SavedToken, host_of};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text::shell_word;
+use serde_json::{Map, Value, json};
+use url::Url;
+
+use super::credential_helper::{self, PROGRAM};
+use crate::error::ClientError;
+use crate::output::{CommandOutput, cell};
+
+pub(crate) const LONG_ABOUT: &str = "\
+Sign in to the server, so that docker, podman, buildah and skopeo can pull from it.
+
+The token is that of --token-file or ROADSTEAD_TOKEN, or is read from standard input. It stays in
+~/.config/roadstead/logins. For each pull, the clients get a password that is valid for an hour, and for pulls only: they
+ask the program docker-credential-roadstead, which is named in ~/.docker/config.json. The other commands use the login
+too.
+
+A token file is read each time, so its token may be renewed, as that of a Kubernetes service account is.";
+
+/// Longer than any token. Limits an endless input.
+const INPUT_MAX: u64 = 64 * 1024;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoginError {
+    #[error("cannot store the login")]
+    Save(#[source] io::Error),
+    #[error("cannot change docker's configuration, {}", path.display())]
+    Docker { path: PathBuf, source: io::Error },
+    #[error(
+        "docker needs the program {PROGRAM} in a directory of PATH; create it with `sudo ln -s {} /usr/local/bin/{PROGRAM}`, \
+         then run the command again", shell_word(program.display())
+    )]
+    NoHelper { program: PathBuf },
+}
+
+impl From<LoginError> for ClientError {
+    fn from(error: LoginError) -> Self {
+        Self::Command(error.into())
+    }
+}
+
+/// What a login changes for the user of this machine.
+#[derive(Debug)]
+pub(crate) struct UserFiles {
+    host: String,
+    logins: Logins,
+    /// `config.json` of docker, which podman, buildah and skopeo read too.
+    docker: PathBuf,
+    /// The directories of `PATH`.
+    search: Vec<PathBuf>,
+}
+
+impl UserFiles {
+    pub fn of(url: &Url, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Self, ServerAccessError> {
+        let set = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let logins = Logins::of_user(variable).ok_or(ServerAccessError::NoHome)?;
+        let docker = set("DOCKER_CONFIG").or_else(|| Some(set("HOME")?.join(".docker")));
+        let docker = docker.ok_or(ServerAccessError::NoHome)?.join("config.json");
+        let search = variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default();
+        Ok(Self { host: host_of(url), logins, docker, search })
+    }
+
+    /// Makes docker ask the credential helper for this host, or no longer.
+    fn set_helper(&self, is_used: bool) -> Result<(), LoginError> {
+        // It may be a link, also to a file that does not exist yet.
+        let target = std::fs::read_link(&self.docker).map(|link| self.docker.with_file_name(link));
+        let path = self.docker.canonicalize().or(target).unwrap_or_else(|_| self.docker.clone());
+        let change = || {
+            let text = match std::fs::read_to_string(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => "{}".to_owned(),
+                Ok(text) if text.trim().is_empty() => "{}".to_owned(),
+                text => text?,
+            };
+            let before: Value = serde_json::from_str(&text)?;
+            let after = with_helper(before.clone(), &self.host, is_used).ok_or(io::ErrorKind::InvalidData)?;
+            if after == before {
+                return Ok(());
+            }
+            create_private(path.parent().unwrap_or(Path::new(".")))?;
+            private_file::replace(&path, &Secret::new(format!("{after:#}")))
+        };
+        change().map_err(|source| LoginError::Docker { path: path.clone(), source })
+    }
+
+    /// Finds the credential helper, or creates it beside this program.
+    fn install_helper(&self) -> Result<(), LoginError> {
+        if self.search.iter().any(|directory| directory.join(PROGRAM).is_file()) {
+            return Ok(());
+        }
+        let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("roadstead"));
+        let link = program.with_file_name(PROGRAM);
+        let is_found = link.parent().is_some_and(|directory| self.search.iter().any(|other| other == directory));
+        if is_found && symlink(&program, &link).is_ok() { Ok(()) } else { Err(LoginError::NoHelper { program }) }
+    }
+}
+
+/// Docker's configuration with or without the credential helper for a host, and without a token that an earlier `docker login`
+/// stored. `None` if it is no configuration.
+fn with_helper(mut configuration: Value, host: &str, is_used: bool) -> Option<Value> {
+    let settings = configuration.as_object_mut()?;
+    if let Some(tokens) = settings.get_mut("auths").and_then(Value::as_object_mut) {
+        tokens.remove(host);
+    }
+    let mut helpers = match settings.remove("credHelpers") {
+        None | Some(Value::Null) => Map::new(),
+        Some(Value::Object(helpers)) => helpers,
+        Some(_) => return None,
+    };
+    if is_used {
+        helpers.insert(host.to_owned(), credential_helper::NAME.into());
+    } else {
+        helpers.remove(host);
+    }
+    if !helpers.is_empty() {
+        settings.insert("credHelpers".to_owned(), helpers.into());
+    }
+    Some(configuration)
+}
+
+/// Reads the token.
+pub fn plan(
+    access: &ServerAccess,
+    variable: &impl Fn(&str) -> Option<OsString>,
+) -> Result<(Login, UserFiles), ServerAccessError> {
+    let set = |name| variable(name).filter(|value| !value.is_empty());
+    let url = server_url(access.url.as_deref(), variable)?;
+    let files = UserFiles::of(&url, variable)?;
+    let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+    let token = match (&access.token_file, set(TOKEN_VARIABLE)) {
+        (Some(path), _) => SavedToken::TokenFile(absolute(path.clone())),
+        (None, Some(token)) => SavedToken::Token(token.to_string_lossy().trim().to_owned()),
+        (None, None) => SavedToken::Token(read_input(&files.host).map_err(ServerAccessError::Input)?),
+    };
+    let ca = access.ca.clone().or_else(|| set(CA_VARIABLE).map(PathBuf::from)).map(absolute);
+    Ok((Login { url, token: Some(token), ca }, files))
+}
+
+fn read_input(host: &str) -> io::Result<String> {
+    let mut text = String::new();
+    if io::stdin().is_terminal() {
+        text = rpassword::prompt_password(format!("Token for {host}: "))?;
+    } else {
+        io::stdin().take(INPUT_MAX).read_to_string(&mut text)?;
+    }
+    Ok(text.trim().to_owned())
+}
+
+pub async fn run(api: &Api, login: &Login, files: &UserFiles) -> Result<CommandOutput, ClientError> {
+    let caller = api.call("sign in", v1::WHOAMI).await?;
+    files.install_helper()?;
+    files.set_helper(true)?;
+    files.logins.save(&files.host, login).map_err(LoginError::Save)?;
+    let text = format!(
+        "Signed in to {} as `{}` ({}). docker, podman, buildah and skopeo can pull from it now.\n",
+        files.host,
+        cell(&caller.name),
+        caller.role
+    );
+    Ok(CommandOutput::new(text, caller.into_json()))
+}
+
+/// Removes the login.
+pub(crate) fn end(files: &UserFiles) -> Result<CommandOutput, LoginError> {
+    files.set_helper(false)?;
+    let was_signed_in = files.logins.remove(&files.host).map_err(LoginError::Save)?;
+    let text = if was_signed_in { "Removed the login of" } else { "There was no login of" };
+    Ok(CommandOutput::new(format!("{text} {}.\n", files.host), json!({"was_signed_in": was_signed_in})))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_of_dockers_configuration_stays() {
+        let before = json!({"auths": {"a.example": {}}, "credHelpers": {"gcr.io": "gcloud"}});
+        let mut signed_in = before.clone();
+        signed_in["auths"]["b.example:8080"] = json!({"auth": "a token that is valid for months"});
+        let with = with_helper(signed_in, "b.example:8080", true).unwrap();
+        let helpers = json!({"gcr.io": "gcloud", "b.example:8080": "roadstead"});
+        assert_eq!((&with["auths"], &with["credHelpers"]), (&before["auths"], &helpers));
+        assert_eq!(with_helper(with, "b.example:8080", false), Some(before));
+        for empty in [json!({}), json!({"credHelpers": null})] {
+            assert_eq!(with_helper(empty, "b.example", false), Some(json!({})));
+        }
+        assert_eq!(with_helper(json!([]), "b.example", true), None);
+    }
+}

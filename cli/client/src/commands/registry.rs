@@ -1,0 +1,160 @@
+//! `roadstead registry`.
+
+use roadstead_api::{FullRegistry, FullRegistryFields, GroupName, GroupQuery, RegistryFields, v1, v4};
+use roadstead_cli_common::api::{Api, Received};
+use roadstead_proto::text::shell_word;
+use serde_json::json;
+
+use super::upstream::in_lookup_order;
+use crate::error::{ClientError, PlanError};
+use crate::find::{Identified, Named as _, find, identify};
+use crate::names::{NamedColumn, Names};
+use crate::output::{CommandOutput, cell, optional, time, yes_or_no};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List virtual registries
+    List {
+        /// Only those of this group, by its number or path
+        #[arg(long, value_name = "GROUP")]
+        group: Option<String>,
+    },
+    /// Create a virtual registry
+    Create {
+        /// Its name, unique in its group
+        name: String,
+        /// Its group, by number or path; an admin's token creates a missing one [default: the token's group]
+        #[arg(long, value_name = "GROUP")]
+        group: Option<String>,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Show a virtual registry and its upstreams, in lookup order
+    Show {
+        /// Its number or name
+        registry: String,
+    },
+    /// Change a virtual registry
+    Update {
+        /// Its number or name
+        registry: String,
+        /// Its new name
+        #[arg(long)]
+        name: Option<String>,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Delete a virtual registry, and the upstreams that no other registry uses with their cache
+    Delete {
+        /// Its number or name
+        registry: String,
+    },
+    /// Delete the cache of the upstreams that no other registry uses
+    Purge {
+        /// Its number or name
+        registry: String,
+    },
+}
+
+// Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
+#[derive(Debug, clap::Args)]
+pub struct Settings {
+    /// Free text
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Whether pulls need no token
+    #[arg(long, value_name = "BOOL")]
+    anonymous_pull: Option<bool>,
+    /// Also let clients without a token pull from the registry's upstreams of other groups, with their passwords; for admins
+    #[arg(long, requires = "anonymous_pull")]
+    open_shared_upstreams: bool,
+}
+
+/// Rejects an update without any change.
+pub(crate) fn checked(command: Command) -> Result<Command, PlanError> {
+    match &command {
+        Command::Update { name: None, settings: Settings { description: None, anonymous_pull: None, .. }, .. } => {
+            Err(PlanError::NoChange("registry update"))
+        }
+        _ => Ok(command),
+    }
+}
+
+pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+    Ok(match command {
+        Command::List { group } => {
+            let query = GroupQuery { group_id: group.as_deref().map(GroupName::from) };
+            let all = api.list("list registries", v1::LIST_REGISTRIES.fields(&query)).await?;
+            CommandOutput::list(
+                &Names::of_groups(api).await?.columns(&COLUMNS),
+                all,
+                "No registries; create one with `roadstead registry create NAME`.",
+            )
+        }
+        Command::Create { name, group, settings } => {
+            let group = match group {
+                Some(group) => GroupName::from(&*group),
+                None => GroupName::Id(api.call("find the token's group", v1::WHOAMI).await?.group_id),
+            };
+            let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
+            let created = api.call("create the registry", v4::CREATE_REGISTRY.id(group).fields(&fields)).await?;
+            let registry = identify::<FullRegistry>(api, &created.id.to_string()).await?;
+            let created = with_anonymous_pull(api, &registry, &settings).await?;
+            let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", shell_word(&registry.name));
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created).and(&next)
+        }
+        Command::Show { registry } => {
+            let registry: Received<FullRegistry> = find(api, &registry).await?;
+            let (upstreams, _) = in_lookup_order(api, registry.id()).await?;
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), registry).and(&format!("\n{upstreams}"))
+        }
+        Command::Update { registry, name, settings } => {
+            let registry = identify::<FullRegistry>(api, &registry).await?;
+            let fields = RegistryFields { name, description: settings.description.clone() };
+            if fields != RegistryFields::default() {
+                api.call(format!("change registry {registry}"), v4::UPDATE_REGISTRY.id(registry.id).fields(&fields))
+                    .await?;
+            }
+            CommandOutput::one(
+                &Names::of_groups(api).await?.columns(&COLUMNS),
+                with_anonymous_pull(api, &registry, &settings).await?,
+            )
+        }
+        Command::Delete { registry } => {
+            let registry = identify::<FullRegistry>(api, &registry).await?;
+            api.call(format!("delete registry {registry}"), v4::DELETE_REGISTRY.id(registry.id)).await?;
+            CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry.id}))
+        }
+        Command::Purge { registry } => {
+            let registry = identify::<FullRegistry>(api, &registry).await?;
+            api.call(format!("purge registry {registry}"), v4::PURGE_REGISTRY.id(registry.id)).await?;
+            let text = format!("Deleted the cache of the upstreams that only registry {registry} uses.\n");
+            CommandOutput::new(text, json!({"purged": registry.id}))
+        }
+    })
+}
+
+/// Sets `anonymous_pull` if it is given, and returns the registry with all its API fields.
+async fn with_anonymous_pull(
+    api: &Api,
+    registry: &Identified,
+    settings: &Settings,
+) -> Result<Received<FullRegistry>, ClientError> {
+    let Some(anonymous_pull) = settings.anonymous_pull else {
+        return Ok(api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?);
+    };
+    let open_shared_upstreams = settings.open_shared_upstreams.then_some(true);
+    let fields = FullRegistryFields { anonymous_pull: Some(anonymous_pull), open_shared_upstreams };
+    Ok(api.call(format!("change registry {registry}"), v1::UPDATE_REGISTRY.id(registry.id).fields(&fields)).await?)
+}
+
+const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
+    ("ID", |registry, _| cell(registry.common.id)),
+    ("GROUP", |registry, names| names.group(registry.common.group_id)),
+    ("NAME", |registry, _| cell(&registry.common.name)),
+    ("UPSTREAMS", |registry, _| registry.registry_upstreams.len().to_string()),
+    ("ANONYMOUS", |registry, _| yes_or_no(registry.anonymous_pull)),
+    ("PREFIX", |registry, _| cell(&registry.pull_prefix)),
+    ("UPDATED", |registry, _| time(&registry.common.updated_at)),
+    ("DESCRIPTION", |registry, _| optional(registry.common.description.as_ref())),
+];

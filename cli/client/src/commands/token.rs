@@ -1,0 +1,163 @@
+//! `roadstead token`.
+
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use roadstead_api::endpoints::Endpoint;
+use roadstead_api::{GroupName, GroupQuery, NewToken, Role, Token, TokenSpec, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::{named, seconds};
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::DurationText;
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::find::{Named, identify};
+use crate::names::{NamedColumn, Names};
+use crate::output::{CommandOutput, cell, time, time_or};
+
+impl Named for Token {
+    const KIND: &'static str = "token";
+    const LIST: Endpoint<(), GroupQuery, Vec<Self>> = v1::LIST_TOKENS;
+    const SHOW: Endpoint<u64, (), Self> = v1::SHOW_TOKEN;
+
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn group(&self) -> u64 {
+        self.group_id
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List tokens, without their secret values
+    List {
+        /// Only those of this group, by its number or path
+        #[arg(long, value_name = "GROUP")]
+        group: Option<String>,
+    },
+    /// Create a token; its value is shown only once
+    Create {
+        /// Its name, unique in its group
+        name: String,
+        /// Its group, by number or path
+        #[arg(long, value_name = "GROUP", default_value = "default")]
+        group: String,
+        /// Its permissions
+        #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
+        role: Role,
+        /// Time until it expires, such as 90d [default: never]
+        #[arg(long, value_name = "DURATION")]
+        expires_in: Option<DurationText>,
+    },
+    /// Revoke a token
+    Revoke {
+        /// Its number or name
+        token: String,
+    },
+    /// Replace the admin token; the previous one is never accepted again
+    Rotate {
+        /// Write the new token to this file instead of showing it
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+}
+
+pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+    Ok(match command {
+        Command::List { group } => {
+            let query = GroupQuery { group_id: group.as_deref().map(GroupName::from) };
+            let all = api.list("list tokens", v1::LIST_TOKENS.fields(&query)).await?;
+            CommandOutput::list(
+                &Names::of_groups(api).await?.columns(&COLUMNS),
+                all,
+                "No tokens; create one with `roadstead token create NAME`.",
+            )
+        }
+        Command::Create { name, group, role, expires_in } => {
+            let fields = TokenSpec {
+                token: None,
+                name,
+                group_id: group.as_str().into(),
+                role,
+                expires_at: None,
+                expires_in_seconds: expires_in.map(seconds),
+            };
+            // Read first: after the change, an error would lose the token.
+            let names = Names::of_groups(api).await?;
+            let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
+            let text = format!("\nThe token, which is not shown again:\n\n{}\n", cell(&created.token));
+            CommandOutput::one(&names.columns(&NEW_COLUMNS), created).and(&text)
+        }
+        Command::Revoke { token } => {
+            let token = identify::<Token>(api, &token).await?;
+            api.call(format!("revoke token {token}"), v1::REVOKE_TOKEN.id(token.id)).await?;
+            CommandOutput::new(format!("Revoked token {token}.\n"), json!({"revoked": token.id}))
+        }
+        Command::Rotate { out } => rotate(api, out.as_deref()).await?,
+    })
+}
+
+async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientError> {
+    // Opened first, so that the token stays if the file cannot be written. It is written in place, which keeps its owner.
+    let open = |path: &Path| {
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
+        // The group keeps its access: the service may read the file as a member of it.
+        let file = file.and_then(|file| match file.metadata()? {
+            found if found.is_file() && found.mode() & 0o007 != 0 => {
+                file.set_permissions(Permissions::from_mode(found.mode() & 0o770)).map(|()| file)
+            }
+            _ => Ok(file),
+        });
+        file.map_err(|source| ClientError::TokenFile { path: path.to_owned(), source })
+    };
+    let file = out.map(open).transpose()?;
+    let names = Names::of_groups(api).await?;
+    let created = api.call("replace the admin token", v1::ROTATE_ADMIN_TOKEN).await?;
+    if let Some((path, file)) = out.zip(file) {
+        match overwrite(file, &created.token) {
+            Ok(()) => {
+                let text = format!("Replaced the admin token. The new one is in {}.\n", path.display());
+                return Ok(CommandOutput::new(
+                    text,
+                    json!({"id": created.common.id, "file": path.display().to_string()}),
+                ));
+            }
+            Err(error) => progress(format_args!("cannot write {}: {error}; store the token yourself", path.display())),
+        }
+    }
+    let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
+    Ok(CommandOutput::one(&names.columns(&NEW_COLUMNS), created).and(&text))
+}
+
+fn overwrite(mut file: File, token: &str) -> io::Result<()> {
+    file.set_len(0)?;
+    writeln!(file, "{token}")?;
+    file.sync_all()
+}
+
+const COLUMNS: [NamedColumn<Token>; 7] = [
+    ("ID", |token, _| cell(token.id)),
+    ("GROUP", |token, names| names.group(token.group_id)),
+    ("NAME", |token, _| cell(&token.name)),
+    ("ROLE", |token, _| cell(token.role)),
+    ("CREATED", |token, _| time(&token.created_at)),
+    ("EXPIRES", |token, _| time_or(token.expires_at.as_ref(), "never")),
+    ("USED", |token, _| time_or(token.last_used_at.as_ref(), "never")),
+];
+
+const NEW_COLUMNS: [NamedColumn<NewToken>; 5] = [
+    ("ID", |token, _| cell(token.common.id)),
+    ("GROUP", |token, names| names.group(token.common.group_id)),
+    ("NAME", |token, _| cell(&token.common.name)),
+    ("ROLE", |token, _| cell(token.common.role)),
+    ("EXPIRES", |token, _| time_or(token.common.expires_at.as_ref(), "never")),
+];

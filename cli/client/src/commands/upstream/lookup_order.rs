@@ -1,0 +1,113 @@
+//! The place of an upstream in the lookup order of a registry.
+
+use roadstead_api::{
+    FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, v1, v4,
+};
+use roadstead_cli_common::api::{Api, Received};
+use roadstead_proto::text::{abbreviated, shell_word};
+use serde_json::{Value, json};
+
+use crate::error::{ClientError, FindError};
+use crate::find::{Identified, Named as _, find, identify};
+use crate::names::{self, NamedColumn, Names};
+use crate::output::{CommandOutput, cell, optional, rows};
+use crate::upstream_failure;
+
+/// Adds an upstream to a registry, as the last one.
+pub(super) async fn add(
+    api: &Api,
+    upstream: &str,
+    registry: &str,
+    open_shared_upstreams: bool,
+) -> Result<CommandOutput, ClientError> {
+    let upstream = identify::<FullUpstream>(api, upstream).await?;
+    let registry = identify::<FullRegistry>(api, registry).await?;
+    let action = format!("add upstream {upstream} to registry {registry}");
+    let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };
+    let fields = SharedLinkFields { common, open_shared_upstreams: open_shared_upstreams.then_some(true) };
+    let output = positioned(&upstream, &registry, api.call(action, v1::CREATE_LINK.fields(&fields)).await?);
+    let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
+    let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
+    let mut notes = String::new();
+    if let Some(name) = upstream.stands_for.as_ref().map(shell_word) {
+        let command = format!("roadstead upstream update {} --stands-for {name}", upstream.id());
+        notes =
+            format!("It stands for {name}. In other groups, that applies only if an admin has set it: `{command}`.\n");
+    }
+    if !upstream.owns.is_empty() {
+        notes +=
+            &format!("It owns {}: the upstreams after it are not asked for these names.\n", upstream.owns.join(", "));
+    }
+    // Also if the gateway's own setting opens all registries.
+    if !registry.needs_token {
+        notes += "Clients without a token can now pull its images through this registry, with the stored password.\n";
+    }
+    Ok(if registry.group() == upstream.group() { output } else { output.and(&notes) })
+}
+
+/// Removes an upstream from a registry.
+pub(super) async fn remove(api: &Api, upstream: &str, registry: &str) -> Result<CommandOutput, ClientError> {
+    let upstream = identify::<FullUpstream>(api, upstream).await?;
+    let registry = identify::<FullRegistry>(api, registry).await?;
+    let id = link(api, &upstream, &registry).await?;
+    let action = format!("remove upstream {upstream} from registry {registry}");
+    api.call(action, v4::DELETE_LINK.id(id)).await?;
+    let text = format!("Removed upstream {upstream} from registry {registry}.\n");
+    Ok(CommandOutput::new(text, json!({"registry_id": registry.id, "upstream_id": upstream.id, "position": null})))
+}
+
+/// Moves an upstream in the lookup order of a registry.
+pub(super) async fn move_to(
+    api: &Api,
+    upstream: &str,
+    position: i64,
+    registry: &str,
+) -> Result<CommandOutput, ClientError> {
+    let upstream = identify::<FullUpstream>(api, upstream).await?;
+    let registry = identify::<FullRegistry>(api, registry).await?;
+    let id = link(api, &upstream, &registry).await?;
+    let action = format!("move upstream {upstream} in registry {registry}");
+    let fields = LinkPosition { position };
+    Ok(positioned(&upstream, &registry, api.call(action, v4::MOVE_LINK.id(id).fields(&fields)).await?))
+}
+
+fn positioned(upstream: &Identified, registry: &Identified, link: Received<Link>) -> CommandOutput {
+    let position = link.position;
+    let text = format!("Upstream {upstream} has position {position} in registry {registry}.\n");
+    CommandOutput::new(text, link.into_json())
+}
+
+/// The ID of the link of an upstream with a registry.
+async fn link(api: &Api, upstream: &Identified, registry: &Identified) -> Result<u64, ClientError> {
+    let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
+    let found = registry.registry_upstreams.iter().find(|one| one.upstream_id == upstream.id);
+    let absent = || FindError::Absent {
+        kind: FullUpstream::KIND,
+        name: upstream.name.clone(),
+        advice: " in that registry; see `roadstead registry show`".to_owned(),
+    };
+    Ok(found.ok_or_else(absent)?.id)
+}
+
+/// Lists the upstreams of a registry in lookup order, with their failures: as text and as JSON.
+pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String, Value), ClientError> {
+    const COLUMNS: [NamedColumn<UpstreamOfRegistry>; 6] = [
+        ("ORDER", |upstream, _| cell(upstream.registry_upstream.position)),
+        ("ID", |upstream, _| cell(upstream.common.id)),
+        ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+        ("NAME", |upstream, _| cell(&upstream.common.name)),
+        ("URL", |upstream, _| cell(&upstream.common.url)),
+        ("USER", |upstream, _| optional(upstream.common.username.as_deref().map(abbreviated).as_ref())),
+    ];
+    let upstreams = api.list("list the registry's upstreams", v4::LIST_REGISTRY_UPSTREAMS.id(registry)).await?;
+    if upstreams.is_empty() {
+        return Ok(("No upstreams: nothing can be pulled.\n".to_owned(), upstreams.into_json()));
+    }
+    let names = Names::of_groups(api).await?;
+    let all = names::all::<FullUpstream>(api).await?;
+    let labels = names.labels(&all);
+    let of_registry = all.iter().filter(|one| upstreams.iter().any(|listed| listed.common.id == one.id()));
+    let failures = of_registry.filter_map(|one| Some((names::name(&labels, one.id()), one.failure.as_ref()?)));
+    let text = rows(&names.columns(&COLUMNS), &upstreams) + &upstream_failure::paragraph(failures);
+    Ok((text, upstreams.into_json()))
+}

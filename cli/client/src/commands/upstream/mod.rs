@@ -1,0 +1,352 @@
+//! `roadstead upstream`.
+
+mod flags;
+mod lookup_order;
+mod rules;
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use roadstead_api::{
+    ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, Rule, RuleList,
+    UpstreamSpec, v1, v4,
+};
+use roadstead_proto::text::shell_word;
+use serde_json::json;
+
+use self::flags::{PasswordArguments, Settings, connection};
+pub(super) use self::lookup_order::in_lookup_order;
+use crate::error::{ClientError, PlanError};
+use crate::find::{Named as _, find, identify, number};
+use crate::names::{NamedColumn, Names};
+use crate::output::{CommandOutput, cell, optional, yes_or_no};
+use crate::shared_upstreams::own_upstream;
+use crate::upstream_failure;
+use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::text_forms::{DurationText, UNKNOWN, aligned};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List upstreams
+    List {
+        /// Only those that this group owns or uses, by its number or path
+        #[arg(long, value_name = "GROUP", conflicts_with = "registry")]
+        group: Option<String>,
+        /// Only those of this registry, in lookup order
+        #[arg(long, value_name = "REGISTRY")]
+        registry: Option<String>,
+    },
+    /// Create an upstream, as the last one of a registry
+    Add {
+        /// Its name
+        name: String,
+        /// Its URL, such as `https://registry-1.docker.io`
+        // Not `url`: in every command that option is the address of the server.
+        #[arg(value_name = "URL")]
+        upstream_url: String,
+        /// The registry, by number or name
+        #[arg(long, value_name = "REGISTRY")]
+        registry: String,
+        /// A rule that allows or denies images, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
+        #[arg(long = "rule", value_name = "RULE")]
+        rules: Vec<String>,
+        #[command(flatten)]
+        sign_in: PasswordArguments,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Show an upstream
+    Show {
+        /// Its number or name
+        upstream: String,
+    },
+    /// Change an upstream; a new URL removes the stored credentials unless they are given again
+    Update {
+        /// Its number or name
+        upstream: String,
+        /// Its new name
+        #[arg(long)]
+        name: Option<String>,
+        /// Its new URL
+        #[arg(long, value_name = "URL")]
+        upstream_url: Option<String>,
+        #[command(flatten)]
+        sign_in: PasswordArguments,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Delete an upstream and its cache
+    Delete {
+        /// Its number or name
+        upstream: String,
+    },
+    /// Delete the cache of an upstream
+    Purge {
+        /// Its number or name
+        upstream: String,
+    },
+    /// Test the connection to an upstream, with the stored settings or with others
+    Test {
+        /// Its number or name
+        upstream: String,
+        /// Test this URL instead of the stored one; stored credentials are not sent to it
+        #[arg(long, value_name = "URL")]
+        upstream_url: Option<String>,
+        #[command(flatten)]
+        sign_in: PasswordArguments,
+    },
+    /// Add an upstream to another registry, as the last one. An admin can share it with other groups in this way
+    Link {
+        /// Its number or name
+        upstream: String,
+        /// The registry, by number or name
+        #[arg(long, value_name = "REGISTRY")]
+        registry: String,
+        /// Share it although the registry allows anonymous pulls: clients without a token can then pull its images
+        #[arg(long)]
+        open_shared_upstreams: bool,
+    },
+    /// Remove an upstream from a registry, but keep it
+    Unlink {
+        /// Its number or name
+        upstream: String,
+        /// The registry, by number or name
+        #[arg(long, value_name = "REGISTRY")]
+        registry: String,
+    },
+    /// Change the position of an upstream in the lookup order of a registry
+    Move {
+        /// Its number or name
+        upstream: String,
+        /// Its new position; 1 is asked first
+        #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+        position: i64,
+        /// The registry, by number or name
+        #[arg(long, value_name = "REGISTRY")]
+        registry: String,
+    },
+    /// Show or replace the rules that allow or deny images of an upstream
+    #[command(long_about = rules::LONG_ABOUT)]
+    Rules {
+        /// Its number or name
+        upstream: String,
+        #[command(flatten)]
+        change: RulesFlags,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+pub struct RulesFlags {
+    /// Replace all rules by this one, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
+    #[arg(long = "set", value_name = "RULE")]
+    set: Vec<String>,
+    /// Replace all rules by the `[[rule]]` tables of a file
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Remove all rules
+    #[arg(long)]
+    clear: bool,
+}
+
+/// A command and the input that was read for it.
+#[derive(Debug)]
+pub(crate) enum Task {
+    Plain(Command),
+    Add { registry: String, fields: UpstreamSpec },
+    Update { upstream: String, fields: UpstreamSpec },
+    Test { upstream: String, fields: ConnectionFields },
+    Rules { upstream: String, rules: Option<Vec<Rule>> },
+}
+
+/// Reads passwords and rules.
+pub fn plan(command: Command, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Task, PlanError> {
+    Ok(match command {
+        Command::Add { name, upstream_url, registry, rules, sign_in, settings } => {
+            let connection = connection(Some(upstream_url), sign_in, false, variable)?;
+            let rules = rules.iter().map(|text| rules::parse(text)).collect::<Result<_, _>>()?;
+            let fields = UpstreamSpec { rules: Some(rules), ..settings.fields(Some(name), connection)? };
+            Task::Add { registry, fields }
+        }
+        Command::Update { upstream, name, upstream_url, sign_in, settings } => {
+            let fields = settings.fields(name, connection(upstream_url, sign_in, true, variable)?)?;
+            if fields == UpstreamSpec::default() {
+                return Err(PlanError::NoChange("upstream update"));
+            }
+            Task::Update { upstream, fields }
+        }
+        Command::Test { upstream, upstream_url, sign_in } => {
+            Task::Test { upstream, fields: connection(upstream_url, sign_in, false, variable)? }
+        }
+        Command::Rules { upstream, change } => {
+            let rules = if change.clear {
+                Some(Vec::new())
+            } else if let Some(path) = &change.file {
+                Some(rules::read(path)?)
+            } else if change.set.is_empty() {
+                None
+            } else {
+                Some(change.set.iter().map(|text| rules::parse(text)).collect::<Result<_, _>>()?)
+            };
+            Task::Rules { upstream, rules }
+        }
+        other => Task::Plain(other),
+    })
+}
+
+pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let output = match task {
+        Task::Plain(command) => plain(api, command).await?,
+        Task::Add { registry, fields } => {
+            let registry = number::<FullRegistry>(api, &registry).await?;
+            let created = api.call("create the upstream", v1::CREATE_UPSTREAM.id(registry).fields(&fields)).await?;
+            let name = identify::<FullUpstream>(api, &created.id().to_string()).await?.name;
+            shown(api, created).await?.and(&format!("\nNext: roadstead upstream test {}\n", shell_word(&name)))
+        }
+        Task::Update { upstream, mut fields } => {
+            let upstream = own_upstream(api, &upstream).await?;
+            let credentials = &mut fields.common.connection;
+            if credentials.password.is_some() && credentials.username.is_none() {
+                let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
+                credentials.username =
+                    Some(stored.common.username.clone().ok_or_else(|| ClientError::NoUsername(upstream.to_string()))?);
+            }
+            let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
+            let changed = api.call(format!("change upstream {upstream}"), request).await?;
+            let next = format!(
+                "The failure is from before this change. Next: roadstead upstream test {}\n",
+                shell_word(&upstream.name)
+            );
+            let next = if changed.failure.is_some() { next.as_str() } else { "" };
+            shown(api, changed).await?.and(next)
+        }
+        Task::Test { upstream, fields } => {
+            let upstream = own_upstream(api, &upstream).await?;
+            let fields = ConnectionTestFields { connection: fields, token_host: None };
+            let test = api
+                .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
+                .await?;
+            let error = (!test.success).then(|| optional(test.result.as_ref()));
+            let text =
+                if test.success { format!("The connection to upstream {upstream} works.\n") } else { String::new() };
+            say(CommandOutput::new(text, test.into_json()));
+            return error.map_or(Ok(()), |error| Err(ClientError::ConnectionTest(error)));
+        }
+        Task::Rules { upstream, rules } => {
+            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            rules::output(match rules {
+                None => {
+                    api.list(format!("show the rules of upstream {upstream}"), v1::LIST_RULES.id(upstream.id)).await?
+                }
+                Some(rules) => {
+                    own_upstream(api, &upstream.id.to_string()).await?;
+                    let action = format!("replace the rules of upstream {upstream}");
+                    let list = RuleList { rules, if_updated_at: None };
+                    api.call(action, v1::REPLACE_RULES.id(upstream.id).fields(&list)).await?
+                }
+            })
+        }
+    };
+    say(output);
+    Ok(())
+}
+
+async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+    Ok(match command {
+        Command::List { group: _, registry: Some(registry) } => {
+            let registry = number::<FullRegistry>(api, &registry).await?;
+            let (text, json) = in_lookup_order(api, registry).await?;
+            CommandOutput::new(text, json)
+        }
+        Command::List { group, registry: None } => {
+            let query = GroupQuery { group_id: group.as_deref().map(GroupName::from) };
+            let all = api.list("list upstreams", v1::LIST_UPSTREAMS.fields(&query)).await?;
+            let names = Names::of_groups(api).await?.with_registries(api).await?;
+            let failures = failures(api, &all).await?;
+            CommandOutput::list(
+                &names.columns(&COLUMNS),
+                all,
+                "No upstreams; create one with `roadstead upstream add`.",
+            )
+            .and(&failures)
+        }
+        Command::Show { upstream } => {
+            let upstream: Received<FullUpstream> = find(api, &upstream).await?;
+            let rules = match upstream.rules.as_slice() {
+                [] => String::new(),
+                rules => format!("\n{}", rules::table(rules)),
+            };
+            let counterparts = match upstream.counterparts.as_slice() {
+                [] => String::new(),
+                all => format!("\n{}", aligned(&["COUNTERPARTS"], all.iter().map(|one| vec![cell(one)]))),
+            };
+            shown(api, upstream).await?.and(&rules).and(&counterparts)
+        }
+        Command::Delete { upstream } => {
+            let upstream = own_upstream(api, &upstream).await?;
+            api.call(format!("delete upstream {upstream}"), v4::DELETE_UPSTREAM.id(upstream.id)).await?;
+            CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream.id}))
+        }
+        Command::Purge { upstream } => {
+            let upstream = own_upstream(api, &upstream).await?;
+            api.call(format!("purge upstream {upstream}"), v4::PURGE_UPSTREAM.id(upstream.id)).await?;
+            CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
+        }
+        Command::Link { upstream, registry, open_shared_upstreams } => {
+            lookup_order::add(api, &upstream, &registry, open_shared_upstreams).await?
+        }
+        Command::Unlink { upstream, registry } => lookup_order::remove(api, &upstream, &registry).await?,
+        Command::Move { upstream, position, registry } => {
+            lookup_order::move_to(api, &upstream, position, &registry).await?
+        }
+        Command::Add { .. } | Command::Update { .. } | Command::Test { .. } | Command::Rules { .. } => {
+            unreachable!("these are tasks of their own")
+        }
+    })
+}
+
+async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result<CommandOutput, ClientError> {
+    let names = Names::of_groups(api).await?.with_registries(api).await?;
+    let failures = failures(api, std::slice::from_ref(&upstream)).await?;
+    Ok(CommandOutput::one(&names.columns(&COLUMNS), upstream).and(&failures))
+}
+
+async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<String, ClientError> {
+    if upstreams.iter().all(|upstream| upstream.failure.is_none()) {
+        return Ok(String::new());
+    }
+    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+    Ok(upstream_failure::paragraph(
+        upstreams.iter().filter_map(|one| Some((names.upstream(one.id()), one.failure.as_ref()?))),
+    ))
+}
+
+const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
+    ("ID", |upstream, _| cell(upstream.common.id)),
+    ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+    ("NAME", |upstream, _| cell(&upstream.common.name)),
+    ("FAILS", |upstream, _| yes_or_no(upstream.failure.is_some())),
+    ("URL", |upstream, _| cell(&upstream.common.url)),
+    ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
+    ("USER", |upstream, _| flags::account(upstream)),
+    ("REGISTRIES", |upstream, names| {
+        let name = |id| names.known_registry(id).unwrap_or_else(|| "(of another group)".to_owned());
+        joined(upstream.registry_upstreams.iter().map(|one| name(one.registry_id)))
+    }),
+    ("FRESH", |upstream, _| match upstream.cache_validity_seconds {
+        0 => "forever".to_owned(),
+        seconds => DurationText(Duration::from_secs(seconds)).to_string(),
+    }),
+    ("ON ERROR", |upstream, _| cell(upstream.on_error)),
+    ("ON 404", |upstream, _| cell(upstream.on_not_found)),
+    ("HARDENED", |upstream, _| yes_or_no(upstream.hardened)),
+    ("OWNS", |upstream, _| joined(&upstream.owns)),
+    ("RULES", |upstream, _| upstream.rules.len().to_string()),
+];
+
+fn joined(items: impl IntoIterator<Item = impl Display>) -> String {
+    let items: Vec<String> = items.into_iter().map(cell).collect();
+    if items.is_empty() { UNKNOWN.to_owned() } else { items.join(",") }
+}

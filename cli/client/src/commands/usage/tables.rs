@@ -1,0 +1,228 @@
+//! The answers of `roadstead usage`: a sentence, and a table.
+
+use std::collections::BTreeSet;
+
+use roadstead_api::{
+    ManifestDownloads, PullLimitUse, Refusals, RefusedPulls, Saved, Savings, Time, Traffic, TrafficGrouping,
+    TrafficOwner, TrafficPeriod, TrafficSpan,
+};
+use roadstead_cli_common::text_forms::{UNKNOWN, aligned};
+
+use crate::names::{NamedColumn, Names};
+use crate::output::{cell, rows, size, time};
+
+pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> String {
+    let Saved { served_bytes, downloaded_bytes, saved_bytes, saved_money, saved_seconds, .. } = savings.total;
+    let served = size(served_bytes);
+    let downloaded = size(downloaded_bytes);
+    let sentence = if served_bytes == 0 && downloaded_bytes == 0 {
+        "Nothing was served or downloaded".to_owned()
+    } else if saved_bytes <= 0 {
+        format!("The cache has saved nothing yet: it served {served} and downloaded {downloaded}")
+    } else {
+        let waiting = saved_seconds.filter(|seconds| *seconds > 0.0);
+        let waiting = waiting.map(|seconds| format!(" and {} of waiting", duration(seconds))).unwrap_or_default();
+        format!(
+            "The cache saved {} of downloads ({saved_money:.2} at {} per GB){waiting}: it served {served} and downloaded {downloaded}",
+            signed_size(saved_bytes),
+            savings.price_per_gb
+        )
+    };
+    let by_name = by.name().to_uppercase();
+    let head = [by_name.as_str(), "PULLS", "SERVED", "DOWNLOADED", "SAVED", "MONEY", "WAITING"];
+    let lines = savings.parts.iter().map(|part| {
+        let saved = &part.saved;
+        vec![
+            owner(&part.owner, by, names),
+            cell(saved.pulls),
+            size(saved.served_bytes),
+            size(saved.downloaded_bytes),
+            signed_size(saved.saved_bytes),
+            format!("{:.2}", saved.saved_money),
+            saved.saved_seconds.map_or_else(|| UNKNOWN.to_owned(), duration),
+        ]
+    });
+    answer(&sentence, &savings.span, &aligned(&head, lines))
+}
+
+pub(crate) fn over_time(traffic: &Traffic, by: Option<TrafficGrouping>, names: &Names) -> String {
+    let total = |count: fn(&TrafficPeriod) -> u64| traffic.periods.iter().map(count).fold(0, u64::saturating_add);
+    let sentence = format!(
+        "Clients received {} in {}, and upstreams sent {} for {}",
+        size(total(|period| period.served_bytes)),
+        counted(total(|period| period.pulls), "pull", "pulls"),
+        size(total(|period| period.downloaded_bytes)),
+        counted(total(|period| period.upstream_requests), "request", "requests"),
+    );
+    let by_name = by.map(|by| by.name().to_uppercase());
+    let mut head = vec!["FROM"];
+    head.extend(by_name.as_deref());
+    head.extend(["PULLS", "HITS", "FAILED", "REFUSED", "SERVED", "DOWNLOADED", "UPSTREAM REQUESTS", "FAULTS"]);
+    let lines = traffic.periods.iter().map(|period| {
+        let mut line = vec![minute(&period.start)];
+        line.extend(by.map(|by| owner(&period.owner, by, names)));
+        line.extend([period.pulls, period.hits, period.failed_pulls, period.refused_pulls].map(cell));
+        line.extend([period.served_bytes, period.downloaded_bytes].map(size));
+        line.extend([period.upstream_requests, period.upstream_faults].map(cell));
+        line
+    });
+    answer(&sentence, &traffic.span, &aligned(&head, lines))
+}
+
+pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
+    let columns: [NamedColumn<ManifestDownloads>; 4] = [
+        ("MANIFESTS", |account, _| cell(account.manifest_downloads)),
+        ("UPSTREAM", |account, names| upstream(account.upstream_id, names)),
+        ("GROUP", |account, names| account.group_id.map_or_else(|| UNKNOWN.to_owned(), |id| names.group(id))),
+        ("ACCOUNT", |account, _| account_name(account)),
+    ];
+    let sentence = match limit.accounts.first() {
+        None => "No manifest was downloaded for the registries that this token sees".to_owned(),
+        Some(most) => {
+            let of_upstream = limit.accounts.iter().filter(|account| account.upstream_id == most.upstream_id);
+            let total = of_upstream.map(|account| account.manifest_downloads).fold(0, u64::saturating_add);
+            format!(
+                "{} caused {} of {} from upstream `{}`",
+                account_name(most),
+                most.manifest_downloads,
+                counted(total, "manifest download", "manifest downloads"),
+                upstream(most.upstream_id, names)
+            )
+        }
+    };
+    answer(&sentence, &limit.span, &rows(&names.columns(&columns), &limit.accounts))
+}
+
+pub(crate) fn faults(traffic: &Traffic, names: &Names) -> String {
+    let columns: [NamedColumn<TrafficPeriod>; 5] = [
+        ("FROM", |period, _| minute(&period.start)),
+        ("UPSTREAM", |period, names| upstream(period.owner.upstream_id, names)),
+        ("REQUESTS", |period, _| cell(period.upstream_requests)),
+        ("FAULTS", |period, _| cell(period.upstream_faults)),
+        ("NOT SENT", |period, _| cell(period.paused_requests)),
+    ];
+    let upstreams: BTreeSet<_> = traffic.periods.iter().map(|period| period.owner.upstream_id).collect();
+    let half_hours: BTreeSet<_> = traffic.periods.iter().map(|period| period.start.as_str()).collect();
+    let half_hours = counted(half_hours.len() as u64, "half hour", "half hours");
+    let sentence = match (upstreams.first(), upstreams.len()) {
+        (None, _) => "No upstream failed for the registries that this token sees".to_owned(),
+        (Some(id), 1) => format!("Upstream `{}` failed in {half_hours}", upstream(*id, names)),
+        (_, number) => format!("{number} upstreams failed in {half_hours}"),
+    };
+    answer(&sentence, &traffic.span, &rows(&names.columns(&columns), &traffic.periods))
+}
+
+pub(crate) fn refusals(refusals: &Refusals, names: &Names) -> String {
+    let columns: [NamedColumn<RefusedPulls>; 4] = [
+        ("REFUSED", |rule, _| cell(rule.refused_pulls)),
+        ("REGISTRY", |rule, names| owner(&rule.owner, TrafficGrouping::Registry, names)),
+        ("UPSTREAM", |rule, names| upstream(rule.owner.upstream_id, names)),
+        ("RULE", |rule, _| cell(rule.rule.as_deref().unwrap_or("other rules"))),
+    ];
+    let total = refusals.rules.iter().map(|rule| rule.refused_pulls).fold(0, u64::saturating_add);
+    let sentence = format!("Rules refused {}", counted(total, "pull", "pulls"));
+    answer(&sentence, &refusals.span, &rows(&names.columns(&columns), &refusals.rules))
+}
+
+/// Ends the sentence with the time span, and adds the table unless it has only its heading.
+fn answer(sentence: &str, span: &TrafficSpan, table: &str) -> String {
+    let mut text = format!("{sentence} between {} and {} UTC.\n", minute(&span.from), minute(&span.to));
+    if table.lines().nth(1).is_some() {
+        text.push_str(&format!("\n{table}"));
+    }
+    if !span.is_complete {
+        text.push_str(
+            "\nThe oldest traffic is missing, because there is too much: select a shorter time, or one registry.\n",
+        );
+    }
+    text
+}
+
+fn owner(owner: &TrafficOwner, by: TrafficGrouping, names: &Names) -> String {
+    let name = match by {
+        TrafficGrouping::Group => owner.group_id.map(|id| names.group(id)),
+        TrafficGrouping::Registry => owner.registry_id.map(|id| names.registry(id)),
+        TrafficGrouping::Upstream => owner.upstream_id.map(|id| names.upstream(id)),
+    };
+    name.unwrap_or_else(|| UNKNOWN.to_owned())
+}
+
+fn upstream(id: Option<u64>, names: &Names) -> String {
+    id.map_or_else(|| UNKNOWN.to_owned(), |id| names.upstream(id))
+}
+
+fn account_name(account: &ManifestDownloads) -> String {
+    let others = if account.group_id.is_some() { "other accounts" } else { "other groups" };
+    cell(account.principal.as_deref().unwrap_or(others))
+}
+
+fn minute(at: &Time) -> String {
+    time(at).chars().take("2026-11-27 08:00".len()).collect()
+}
+
+fn counted(number: u64, one: &str, several: &str) -> String {
+    format!("{number} {}", if number == 1 { one } else { several })
+}
+
+fn signed_size(bytes: i64) -> String {
+    format!("{}{}", if bytes < 0 { "-" } else { "" }, size(bytes.unsigned_abs()))
+}
+
+fn duration(seconds: f64) -> String {
+    match seconds.abs() {
+        ..60.0 => format!("{seconds:.1} s"),
+        60.0..3600.0 => format!("{:.1} min", seconds / 60.0),
+        _ => format!("{:.1} h", seconds / 3600.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::time::Timestamp;
+
+    use super::*;
+
+    fn span() -> TrafficSpan {
+        TrafficSpan { from: Timestamp(0).into(), to: Timestamp(3_600_000).into(), is_complete: true }
+    }
+
+    #[test]
+    fn savings_name_the_waiting_time_only_if_it_is_known() {
+        let text = |total| {
+            let savings = Savings { span: span(), price_per_gb: 0.05, total, parts: Vec::new() };
+            let text = super::savings(&savings, TrafficGrouping::Upstream, &Names::default());
+            text.strip_suffix(" between 1970-01-01 00:00 and 1970-01-01 01:00 UTC.\n").unwrap().to_owned()
+        };
+        let saved = Saved {
+            served_bytes: 3 << 30,
+            downloaded_bytes: 1 << 30,
+            saved_bytes: 2 << 30,
+            saved_money: 0.107,
+            ..Saved::default()
+        };
+        assert_eq!(
+            text(saved),
+            "The cache saved 2.0 GiB of downloads (0.11 at 0.05 per GB): it served 3.0 GiB and downloaded 1.0 GiB"
+        );
+        assert!(text(Saved { saved_seconds: Some(90.0), ..saved }).contains("per GB) and 1.5 min of waiting: "));
+        assert!(text(Saved { saved_bytes: -1, ..saved }).starts_with("The cache has saved nothing yet"));
+        assert_eq!(text(Saved::default()), "Nothing was served or downloaded");
+    }
+
+    #[test]
+    fn the_largest_user_of_a_pull_limit_is_compared_with_its_upstream() {
+        let account = |upstream, principal: Option<&str>, manifest_downloads| ManifestDownloads {
+            upstream_id: Some(upstream),
+            group_id: principal.and(Some(1)),
+            principal: principal.map(str::to_owned),
+            manifest_downloads,
+        };
+        let accounts = vec![account(1, Some("token:ci"), 70), account(2, Some("anonymous"), 50), account(1, None, 30)];
+        let text = pull_limit(&PullLimitUse { span: span(), accounts }, &Names::default());
+        assert!(
+            text.starts_with("token:ci caused 70 of 100 manifest downloads from upstream `1` between 1970"),
+            "{text}"
+        );
+        assert!(text.ends_with("other groups\n"), "{text}");
+    }
+}

@@ -1,0 +1,166 @@
+//! `roadstead why`: the cause of a failed or slow pull, and its story.
+
+use std::fmt::Write as _;
+use std::io::{IsTerminal as _, Read as _};
+
+use roadstead_api::{Cause, Step, Story, Why, WhyQuery, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::named;
+use roadstead_cli_common::text_forms::UNKNOWN;
+use roadstead_proto::records::story::search_terms::SearchTerms;
+
+use crate::error::{ClientError, PlanError};
+use crate::output::{Column, CommandOutput, cell, optional, rows, time};
+
+pub(crate) const LONG_ABOUT: &str = "\
+Find out why a pull failed or was slow.
+
+Takes what the client printed, a request ID or an image, and shows what happened to the request, at whichever gateway. Of a log, the
+last failed pull counts. Only request IDs, images, digests and statuses are sent to the server. Without a text, lists the newest
+requests that failed or were slow.
+
+Examples:
+  docker pull roadstead.example/virtual_registries/container/1/library/alpine:3.20 2>&1 | roadstead why -
+  roadstead why 40e5b180600ad678
+  roadstead why alpine:3.20";
+
+/// Most bytes that are read from standard input: the log of a long job.
+const INPUT_MAX: u64 = 64 * 1024 * 1024;
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// What the client printed, a request ID, or an image as for `docker pull`; - reads standard input
+    text: Vec<String>,
+    /// Only requests with this cause, such as rate_limit
+    #[arg(long, value_name = "CAUSE", value_parser = named(Cause::ALL, Cause::name))]
+    cause: Option<Cause>,
+    /// Most requests to list
+    #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=100))]
+    limit: u8,
+}
+
+#[derive(Debug)]
+pub(crate) struct Task {
+    terms: SearchTerms,
+    cause: Option<Cause>,
+    limit: u8,
+}
+
+pub fn plan(Flags { text, cause, limit }: Flags) -> Result<Task, PlanError> {
+    let has_text = !text.is_empty();
+    let mut text = text.join(" ");
+    if text == "-" {
+        let input = std::io::stdin();
+        if input.is_terminal() {
+            roadstead_cli_common::exit::progress(format_args!("Paste what the client printed, then press Ctrl-D."));
+        }
+        let mut bytes = Vec::new();
+        input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(PlanError::Input)?;
+        text = String::from_utf8_lossy(&bytes).into_owned();
+    }
+    let terms = SearchTerms::of(&text);
+    if has_text && terms.is_empty() {
+        return Err(PlanError::NoSearchTerms);
+    }
+    Ok(Task { terms, cause, limit })
+}
+
+pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let query = WhyQuery { text: Some(task.terms.to_string()), cause: task.cause, limit: Some(task.limit.into()) };
+    let why = api.call("find the cause", v1::WHY.fields(&query)).await?;
+    let is_list = task.terms.is_empty();
+    let is_found = is_list || why.cause.is_some();
+    let mut text = if is_list { list(&why) } else { answer(&why) };
+    if !why.is_complete {
+        text.push_str("\nThe metadata has no quorum, so the newest requests at other gateways are missing.\n");
+    }
+    say(CommandOutput::new(text, why.into_json()));
+    if is_found { Ok(()) } else { Err(ClientError::NoCause) }
+}
+
+fn image(story: &Story) -> String {
+    let Some(repository) = &story.repository else { return UNKNOWN.to_owned() };
+    cell(match story.reference.as_deref() {
+        // The algorithm and twelve digits.
+        Some(digest) if digest.contains(':') => format!("{repository}@{}", digest.get(..19).unwrap_or(digest)),
+        Some(tag) => format!("{repository}:{tag}"),
+        None => repository.clone(),
+    })
+}
+
+const COLUMNS: [Column<Story>; 6] = [
+    ("TIME (UTC)", |story| time(&story.at)),
+    ("REQUEST", |story| cell(&story.request_id)),
+    ("RESULT", |story| match story.status {
+        Some(status) if status >= 400 => cell(status),
+        _ => if story.failed { "broke off" } else { "served" }.to_owned(),
+    }),
+    ("CAUSE", |story| cell(story.cause)),
+    ("PRINCIPAL", |story| optional(story.principal.as_ref())),
+    ("IMAGE", image),
+];
+
+fn list(why: &Why) -> String {
+    if why.stories.is_empty() {
+        return "No request that this token may see has failed or was slow in the last 7 days.\n".to_owned();
+    }
+    let counts: Vec<_> = why.last_hour.iter().map(|count| format!("{} {}", count.requests, count.cause)).collect();
+    let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
+    let table = rows(&COLUMNS, &why.stories);
+    format!(
+        "Failed requests in the last hour: {counts}.\n\n{table}\n`roadstead why REQUEST` shows what happened to one.\n"
+    )
+}
+
+fn answer(why: &Why) -> String {
+    let Some((story, others)) = why.stories.split_first() else {
+        return format!("{}\n{}\n", cell(&why.summary), cell(&why.advice));
+    };
+    let outcome = if story.failed { "The pull failed." } else { "The client got what it requested." };
+    let mut text = format!("{outcome} {}\n{}\n", cell(&why.summary), cell(&why.advice));
+    if !why.is_certain {
+        text.push_str("This is the newest request that fits the text. It may be of another pull.\n");
+    }
+    let by = story.principal.as_ref().map(|name| format!(" by {}", cell(name))).unwrap_or_default();
+    let from = story.client.as_ref().map(|address| format!(" from {}", cell(address))).unwrap_or_default();
+    let _ = write!(
+        text,
+        "\nRequest {} for the {} of {}{by}{from}, at gateway {}, {} UTC:\n{}",
+        cell(&story.request_id),
+        cell(&story.operation),
+        image(story),
+        cell(&story.gateway),
+        time(&story.at),
+        steps(&story.steps),
+    );
+    if let Some(trace) = &story.trace_id {
+        let _ = writeln!(text, "Its trace is {}.", cell(trace));
+    }
+    if let Some(count) = why.last_hour.iter().find(|count| count.cause == story.cause && count.requests > 1) {
+        let _ = writeln!(
+            text,
+            "\n{} requests have failed with this cause since {}.",
+            count.requests,
+            time(&count.first_at)
+        );
+    }
+    // A client repeats a request that fails.
+    let others: Vec<Story> = others.iter().filter(|other| other.cause != story.cause).cloned().collect();
+    if !others.is_empty() {
+        let _ = write!(text, "\nEarlier requests that also fit had other causes:\n{}", rows(&COLUMNS, &others));
+    }
+    text
+}
+
+/// The steps of a story or of an explanation, one in each line.
+pub(crate) fn steps(steps: &[Step]) -> String {
+    let mut text = String::new();
+    for step in steps {
+        let time = step.after_ms.map(|ms| format!("{ms:>6} ms  ")).unwrap_or_default();
+        let _ = writeln!(text, "  {time}{}", cell(&step.text));
+        if let Some(detail) = step.detail.as_ref().filter(|detail| !step.text.contains(detail.as_str())) {
+            let _ = writeln!(text, "  {:1$}({2})", "", time.len(), cell(detail));
+        }
+    }
+    text
+}

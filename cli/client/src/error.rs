@@ -1,0 +1,107 @@
+//! Why a command is invalid, and why it failed.
+
+use std::path::PathBuf;
+
+use roadstead_cli_common::api::ApiError;
+use roadstead_cli_common::connection::ServerAccessError;
+use roadstead_cli_common::exit::OutputError;
+use roadstead_proto::text::shell_word;
+
+use crate::password;
+
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    #[error(transparent)]
+    Connection(#[from] ServerAccessError),
+    #[error(transparent)]
+    Password(#[from] password::PasswordError),
+    /// An error that only one command has.
+    #[error(transparent)]
+    Command(Box<dyn std::error::Error + Send + Sync>),
+    /// No setting to change was given.
+    #[error("no change is given; see `roadstead {0} --help`")]
+    NoChange(&'static str),
+    /// User name or password is missing.
+    #[error("only {0} is given; set both a user name and a password")]
+    IncompleteCredentials(&'static str),
+    #[error("cannot read the certificate authorities from {}", path.display())]
+    Authorities { path: PathBuf, source: std::io::Error },
+    #[error("cannot read standard input")]
+    Input(#[source] std::io::Error),
+    #[error(
+        "the text has no request ID, no image and no known message of a client; give the image instead, such as alpine:3.20"
+    )]
+    NoSearchTerms,
+    #[error("cannot use the counterparts in {}: {reason}", path.display())]
+    Counterparts { path: PathBuf, reason: String },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    #[error("the operating system refused to start a thread")]
+    Threads(#[source] std::io::Error),
+    #[error(transparent)]
+    Unprinted(#[from] OutputError),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Find(#[from] FindError),
+    /// An error that only one command has.
+    #[error(transparent)]
+    Command(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Terraform(#[from] roadstead_terraform::Failure),
+    /// Deletions need to be confirmed.
+    #[error("{0} objects would be deleted, and nothing was changed; check the lines with -, and confirm with --yes")]
+    Unconfirmed(usize),
+    /// The connection test failed.
+    #[error(
+        "the connection test failed: {0}; `roadstead upstream update` corrects the address, the credentials or the authority"
+    )]
+    ConnectionTest(String),
+    #[error("cannot open {} for the new token; the admin token is unchanged", path.display())]
+    TokenFile { path: PathBuf, source: std::io::Error },
+    #[error("cannot generate a key, because the system has no randomness: {0}")]
+    Key(getrandom::Error),
+    #[error("{failed} of {number} images could not be downloaded")]
+    NotWarm { failed: usize, number: usize },
+    #[error(
+        "{0} damaged objects could not be fetched again: their upstream does not answer, or has no requests to spare; the next pull \
+         fetches them"
+    )]
+    NotRepaired(u64),
+    /// Long work, and why it ended early.
+    #[error("{0} has ended early: {1}; run the command again")]
+    Interrupted(&'static str, String),
+    #[error("upstream {0} has no user name, which the password needs; set it with --username")]
+    NoUsername(String),
+    #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
+    NoImage(String),
+    #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {word}`", word = shell_word(.0))]
+    UnknownHost(String),
+    #[error("not cached: {0}; `roadstead cache list` shows what is")]
+    NotCached(String),
+    #[error("not cached at the upstreams of the token's group: {0}")]
+    NotCachedInGroup(String),
+    #[error("no cause was found; `roadstead cache explain IMAGE` shows what a pull would do now")]
+    NoCause,
+    /// Number of failed `doctor` checks.
+    #[error("failed checks: {0}")]
+    FailedChecks(usize),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum FindError {
+    #[error("there is no {kind} `{name}`{advice}")]
+    Absent { kind: &'static str, name: String, advice: String },
+    #[error("several objects are named {kind} `{name}`: use one of {names}")]
+    Several { kind: &'static str, name: String, names: String },
+    #[error("upstream `{name}` belongs to group `{group}`, and only that group or an admin can do this")]
+    Shared { name: String, group: String },
+    /// The token sees no registry.
+    #[error("there is no registry yet; create one with `roadstead registry create NAME`")]
+    NoRegistry,
+    /// No registry was named, and the token sees several.
+    #[error("there are several registries: {0}; select one with --registry")]
+    Ambiguous(String),
+}

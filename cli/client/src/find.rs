@@ -1,0 +1,138 @@
+//! Finds a registry or an upstream by number or name.
+
+use std::fmt;
+
+use roadstead_api::{FullRegistry, v1};
+use roadstead_cli_common::api::{Api, Received};
+
+use crate::error::{ClientError, FindError};
+pub(super) use crate::names::Named;
+use crate::names::{self, Names};
+use roadstead_cli_common::text_forms::shown;
+
+/// Returns the object with all its API fields.
+pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>, ClientError> {
+    let action = format!("find {} {}", T::KIND, shown(name));
+    // Digits are always a number, never a name.
+    if let Ok(id) = name.parse() {
+        return Ok(api.call(action, T::SHOW.id(id)).await?);
+    }
+    let all = api.list(action, T::LIST.unfiltered()).await?;
+    let index = position(&all, name, &Names::of_groups(api).await?)?;
+    Ok(all.take(index))
+}
+
+/// Returns the number of an object.
+pub(super) async fn number<T: Named>(api: &Api, name: &str) -> Result<u64, ClientError> {
+    match name.parse() {
+        Ok(number) => Ok(number),
+        Err(_) => Ok(find::<T>(api, name).await?.id()),
+    }
+}
+
+/// An object that a command is about. It is displayed by its name.
+#[derive(Debug)]
+pub(super) struct Identified {
+    pub(super) id: u64,
+    pub(super) name: String,
+}
+
+impl fmt::Display for Identified {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.name)
+    }
+}
+
+/// Returns the number and the name of an object that is given by one of them.
+pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identified, ClientError> {
+    let Ok(id) = name.parse() else {
+        return Ok(Identified { id: find::<T>(api, name).await?.id(), name: shown(name) });
+    };
+    let labels = Names::of_groups(api).await?.labels(&names::all::<T>(api).await?);
+    Ok(Identified { id, name: names::name(&labels, id) })
+}
+
+/// Returns the selected registry. The default is number 1, which the first start creates, or the only one that the token sees.
+pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<FullRegistry>, ClientError> {
+    if let Some(name) = name {
+        return find(api, name).await;
+    }
+    let all = api.list("find a registry", v1::LIST_REGISTRIES.unfiltered()).await?;
+    let index = default_position(&all, &Names::of_groups(api).await?)?;
+    Ok(all.take(index))
+}
+
+fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize, FindError> {
+    match (all.iter().position(|one| one.id() == 1), all.len()) {
+        (Some(index), _) => Ok(index),
+        (None, 0) => Err(FindError::NoRegistry),
+        (None, 1) => Ok(0),
+        _ => Err(FindError::Ambiguous(listed(all, 0..all.len(), names))),
+    }
+}
+
+/// Finds an object by its name, or else by a label such as `team-a/hub`.
+fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize, FindError> {
+    let mut matches: Vec<usize> = (0..all.len()).filter(|index| all[*index].name() == name).collect();
+    if matches.is_empty() {
+        let labels = names.labels(all);
+        let has_label = |index: &usize| {
+            let label = &labels[&all[*index].id()];
+            label.name == name || label.with_group() == name
+        };
+        matches = (0..all.len()).filter(has_label).collect();
+    }
+    let kind = T::KIND;
+    let name = shown(name);
+    match matches[..] {
+        [] => Err(FindError::Absent { kind, name, advice: format!("; see `roadstead {kind} list`") }),
+        [index] => Ok(index),
+        _ => Err(FindError::Several { kind, name, names: listed(all, matches, names) }),
+    }
+}
+
+fn listed<T: Named>(all: &[T], indexes: impl IntoIterator<Item = usize>, names: &Names) -> String {
+    let labels = names.labels(all);
+    let name = |index: usize| format!("`{}`", names::name(&labels, all[index].id()));
+    indexes.into_iter().map(name).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_api::{Group, Registry, Time};
+
+    use super::*;
+
+    fn registry(id: u64, name: &str, group_id: u64) -> FullRegistry {
+        let common = Registry { id, name: name.to_owned(), group_id, ..Registry::default() };
+        FullRegistry { common, ..FullRegistry::default() }
+    }
+
+    fn names() -> Names {
+        Names::new(&[(1, "default"), (2, "team")].map(|(id, path)| Group {
+            id,
+            path: path.into(),
+            created_at: Time::default(),
+        }))
+    }
+
+    #[test]
+    fn a_name_must_be_unique() {
+        let all = [registry(1, "ci", 1), registry(2, "nightly", 1), registry(3, "ci", 2)];
+        assert_eq!(position(&all, "nightly", &names()).unwrap(), 1);
+        let absent = position(&all, "hub", &names()).unwrap_err().to_string();
+        assert_eq!(absent, "there is no registry `hub`; see `roadstead registry list`");
+        let several = position(&all, "ci", &names()).unwrap_err().to_string();
+        assert!(several.contains("use one of `default/ci`, `team/ci`"), "{several}");
+        assert_eq!(position(&all, "team/ci", &names()).unwrap(), 2);
+    }
+
+    #[test]
+    fn the_default_registry_is_the_first_or_the_only_one() {
+        assert_eq!(default_position(&[registry(3, "a", 1), registry(1, "default", 1)], &names()).unwrap(), 1);
+        assert_eq!(default_position(&[registry(3, "a", 1)], &names()).unwrap(), 0);
+        let several = default_position(&[registry(3, "a", 1), registry(4, "b", 1)], &names()).unwrap_err().to_string();
+        assert_eq!(several, "there are several registries: `a`, `b`; select one with --registry");
+        assert!(default_position(&[], &names()).unwrap_err().to_string().contains("registry create"));
+    }
+}

@@ -1,0 +1,158 @@
+//! Renders results as a table and as JSON.
+
+use std::fmt::Display;
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use roadstead_api::Time;
+use roadstead_cli_common::api::Received;
+use roadstead_cli_common::arguments::Format;
+use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
+use serde_json::Value;
+
+/// Result of a command in both formats.
+#[derive(Debug)]
+pub(crate) struct CommandOutput {
+    text: String,
+    json: Value,
+}
+
+/// Heading and cell text of a column.
+pub(super) type Column<T> = (&'static str, fn(&T) -> String);
+
+impl CommandOutput {
+    pub(super) fn new(text: impl Into<String>, json: Value) -> Self {
+        Self { text: text.into(), json }
+    }
+
+    /// A table with one row per item, or the text `none` for an empty list.
+    pub(super) fn list<T>(columns: &[(&str, impl Fn(&T) -> String)], items: Received<Vec<T>>, none: &str) -> Self {
+        let text = if items.is_empty() { format!("{none}\n") } else { rows(columns, &items) };
+        Self { text, json: items.into_json() }
+    }
+
+    /// One line per property of an object.
+    pub(super) fn one<T>(columns: &[(&str, impl Fn(&T) -> String)], item: Received<T>) -> Self {
+        Self { text: properties(columns, &item), json: item.into_json() }
+    }
+
+    /// Appends to the text, not to the JSON.
+    pub(super) fn and(mut self, more: &str) -> Self {
+        self.text.push_str(more);
+        self
+    }
+
+    pub(super) fn shown(&self, format: Format) -> String {
+        match format {
+            Format::Table => self.text.clone(),
+            Format::Json => format!("{:#}\n", self.json),
+        }
+    }
+}
+
+/// Renders items as a table.
+pub(super) fn rows<T>(columns: &[(&str, impl Fn(&T) -> String)], items: &[T]) -> String {
+    let head: Vec<&str> = columns.iter().map(|(head, _)| *head).collect();
+    aligned(&head, items.iter().map(|item| columns.iter().map(|(_, cell)| cell(item)).collect()))
+}
+
+fn properties<T>(columns: &[(&str, impl Fn(&T) -> String)], item: &T) -> String {
+    let width = columns.iter().map(|(head, _)| head.len()).max().unwrap_or(0);
+    columns.iter().map(|(head, cell)| format!("{head:<width$}  {}\n", cell(item))).collect()
+}
+
+/// The progress of long work in one line of standard error, if that is a terminal.
+pub(super) struct ProgressLine(ProgressBar);
+
+impl ProgressLine {
+    pub(super) fn new() -> Self {
+        Self(ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr()))
+    }
+
+    /// Shows how many bytes are done. Without a total, only the text.
+    pub(super) fn show(&self, done: u64, total: u64, text: String) {
+        let template =
+            if total > 0 { "{bar:30} {binary_bytes}/{binary_total_bytes}  {msg}" } else { "{spinner} {msg}" };
+        self.0.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
+        self.0.set_length(total);
+        self.0.set_position(done);
+        self.0.set_message(text);
+    }
+
+    pub(super) fn end(self) {
+        self.0.finish_and_clear();
+    }
+}
+
+/// Formats a value for a cell, without control characters, which could move the terminal's cursor.
+pub(super) fn cell(value: impl Display) -> String {
+    shown(&value.to_string())
+}
+
+pub(super) fn optional(value: Option<&impl Display>) -> String {
+    value.map_or_else(|| UNKNOWN.to_owned(), cell)
+}
+
+pub(super) fn yes_or_no(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
+}
+
+/// Formats a number of bytes with one decimal place.
+pub(super) fn size(bytes: u64) -> String {
+    const UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match UNITS.iter().find(|(_, size)| bytes >= *size) {
+        Some((unit, size)) => {
+            let tenths = u128::from(bytes) * 10 / u128::from(*size);
+            format!("{}.{} {unit}", tenths / 10, tenths % 10)
+        }
+        None => format!("{bytes} B"),
+    }
+}
+
+/// Formats a time to the second.
+pub(super) fn time(at: &Time) -> String {
+    seconds(at.as_str())
+}
+
+/// Formats a time, or returns the other text if there is none.
+pub(super) fn time_or(at: Option<&Time>, otherwise: &str) -> String {
+    at.map_or_else(|| otherwise.to_owned(), time)
+}
+
+/// Removes the fraction of a second of an ISO 8601 time.
+pub(super) fn seconds(text: &str) -> String {
+    shown(&text.get(..19).unwrap_or(text).replace('T', " "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COLUMNS: [Column<(u64, Option<&str>)>; 2] =
+        [("ID", |item| cell(item.0)), ("NAME", |item| optional(item.1.as_ref()))];
+
+    #[test]
+    fn items_are_rows() {
+        assert_eq!(rows(&COLUMNS, &[(1, Some("docker-hub")), (12, None)]), "ID  NAME\n1   docker-hub\n12  -\n");
+    }
+
+    #[test]
+    fn properties_are_lines() {
+        assert_eq!(properties(&COLUMNS, &(1, Some("ci"))), "ID    1\nNAME  ci\n");
+    }
+
+    #[test]
+    fn control_characters_are_replaced() {
+        assert_eq!(cell("\u{1b}[2Jci\n"), "?[2Jci?");
+        assert_eq!(seconds("2030-01-02T03:04:05.678Z"), "2030-01-02 03:04:05");
+        assert_eq!(seconds("\u{1b}"), "?");
+    }
+
+    #[test]
+    fn sizes_have_a_unit() {
+        for (bytes, text) in
+            [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (5 << 30, "5.0 GiB"), (u64::MAX, "16777215.9 TiB")]
+        {
+            assert_eq!(size(bytes), text);
+        }
+    }
+}

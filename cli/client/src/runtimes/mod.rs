@@ -1,0 +1,241 @@
+//! The container clients of this machine: checks whether they use Roadstead, and generates the configuration for it.
+//!
+//! This file has the commands with which `doctor` pulls an image. The generated files match those of the users'
+//! documentation, `docs/users/clients.md`.
+
+pub(crate) mod containerd;
+mod docker;
+mod podman;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use roadstead_cli_common::connection::is_loopback;
+use roadstead_cli_common::saved_logins::host_of;
+use url::Url;
+
+/// Docker Hub, as in image names.
+pub(super) const HUB: &str = "docker.io";
+
+/// A client that pulls images.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Runtime {
+    /// The Docker engine
+    Docker,
+    /// podman; buildah and skopeo share its configuration
+    Podman,
+    /// containerd, by hosts.toml
+    Containerd,
+}
+
+/// Address at which clients reach Roadstead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Address {
+    /// Host and, unless it is the default one, port, as in image names.
+    pub(super) host: String,
+    /// With the scheme.
+    pub(super) url: String,
+    /// Whether it is plain HTTP.
+    pub(super) plain: bool,
+    /// Whether it is on this machine: clients then accept plain HTTP without configuration.
+    pub(super) loopback: bool,
+    /// The registry whose prefix is used.
+    pub(super) registry: u64,
+}
+
+/// Whether a client is configured to use Roadstead.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum MirrorState {
+    Here {
+        /// Registries whose images are requested from Roadstead.
+        names: Vec<String>,
+        /// The setting that configures it.
+        by: &'static str,
+        /// The address has no registry prefix: images come from the gateway's `mirror_registry`.
+        bare: bool,
+    },
+    /// Not configured, for this reason.
+    Elsewhere(String),
+}
+
+impl MirrorState {
+    /// Whether images of Docker Hub are requested from Roadstead.
+    pub(super) fn hub(&self) -> bool {
+        matches!(self, Self::Here { names, .. } if names.iter().any(|name| name == HUB))
+    }
+}
+
+/// A configuration file to paste.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ConfigurationSnippet {
+    pub(super) path: &'static str,
+    pub(super) content: String,
+}
+
+/// Paths of a machine that the checks read.
+#[derive(Debug)]
+pub(super) struct Machine {
+    pub(super) etc: PathBuf,
+    /// The user's home directory.
+    pub(super) home: Option<PathBuf>,
+    /// Directories to search for programs.
+    pub(super) search: Vec<PathBuf>,
+}
+
+impl Address {
+    pub(super) fn of(url: &Url, registry: u64) -> Self {
+        let host = host_of(url);
+        Self {
+            url: format!("{}://{host}", url.scheme()),
+            plain: url.scheme() == "http",
+            loopback: is_loopback(url),
+            host,
+            registry,
+        }
+    }
+
+    /// Prefix of image names that are pulled through the registry.
+    pub(super) fn prefix(&self) -> String {
+        format!("{}/virtual_registries/container/{}", self.host, self.registry)
+    }
+
+    /// The mirror address in an engine's configuration.
+    fn mirror(&self) -> String {
+        format!("{}/virtual_registries/container/{}", self.url, self.registry)
+    }
+
+    /// Whether a mirror address lacks the registry prefix; `None` if it does not lead to the registry.
+    fn is_bare(&self, mirror: &str) -> Option<bool> {
+        let mirror = mirror.trim_end_matches('/');
+        (mirror == self.url).then_some(true).or_else(|| (mirror == self.mirror()).then_some(false))
+    }
+}
+
+impl Runtime {
+    pub(super) const ALL: [Self; 3] = [Self::Docker, Self::Podman, Self::Containerd];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+            Self::Containerd => "containerd",
+        }
+    }
+
+    /// Name of the executable.
+    fn program(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+            Self::Containerd => "ctr",
+        }
+    }
+
+    /// Path of the executable on this machine.
+    pub(super) fn find(self, machine: &Machine) -> Option<PathBuf> {
+        machine.search.iter().map(|folder| folder.join(self.program())).find(|path| path.is_file())
+    }
+
+    /// Reads whether the client is configured to use Roadstead.
+    pub(super) fn leads(self, machine: &Machine, address: &Address) -> io::Result<MirrorState> {
+        match self {
+            Self::Docker => {
+                let path = machine.etc.join("docker/daemon.json");
+                let file = read(&path)?.map(|text| json(&path, &text)).transpose()?;
+                Ok(docker::leads(file.as_ref(), address))
+            }
+            Self::Podman => Ok(podman::leads(&podman::files(machine)?, address)),
+            Self::Containerd => Ok(containerd::leads(&containerd::files(machine)?, address)),
+        }
+    }
+
+    /// Whether the client tells a mirror which registry it means, by `?ns=`.
+    pub(super) fn names_registry(self, program: &Path) -> bool {
+        match self {
+            Self::Docker => docker::is_at_least(program, docker::NAMES_REGISTRY_SINCE),
+            Self::Podman => false,
+            Self::Containerd => true,
+        }
+    }
+
+    /// Generates the configuration. `program` is the client's executable, whose version can matter.
+    pub(super) fn paste(self, address: &Address, program: Option<&Path>) -> ConfigurationSnippet {
+        match self {
+            Self::Docker => docker::paste(
+                address,
+                program.is_none_or(|program| docker::is_at_least(program, docker::MIRROR_PATH_SINCE)),
+            ),
+            Self::Podman => podman::paste(address),
+            Self::Containerd => containerd::paste(address),
+        }
+    }
+
+    /// Command that pulls by the Docker Hub name, which reaches Roadstead only if the client is configured for it.
+    pub(super) fn pull_of_hub(self, machine: &Machine, image: &str) -> Vec<String> {
+        let mut words = match self {
+            Self::Docker | Self::Podman => vec!["pull".to_owned()],
+            Self::Containerd => {
+                let folder = machine.etc.join(containerd::FOLDER).display().to_string();
+                vec!["images".to_owned(), "pull".to_owned(), "--hosts-dir".to_owned(), folder]
+            }
+        };
+        words.push(format!("{HUB}/{image}"));
+        words
+    }
+
+    /// Command that pulls by the registry prefix, which reaches Roadstead with any configuration.
+    pub(super) fn pull_by_prefix(self, address: &Address, image: &str) -> Vec<String> {
+        let image = format!("{}/{image}", address.prefix());
+        let words: &[&str] = match self {
+            Self::Docker => &["pull"],
+            Self::Podman if address.plain => &["pull", "--tls-verify=false"],
+            Self::Podman => &["pull"],
+            Self::Containerd if address.plain => &["images", "pull", "--plain-http"],
+            Self::Containerd => &["images", "pull"],
+        };
+        words.iter().map(|word| (*word).to_owned()).chain([image]).collect()
+    }
+}
+
+/// Reads a file; `None` if it does not exist.
+fn read(path: &Path) -> io::Result<Option<String>> {
+    match std::fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+    }
+}
+
+/// Error for a file that the client cannot read either.
+fn broken(path: &Path, why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display()))
+}
+
+fn json(path: &Path, text: &str) -> io::Result<serde_json::Value> {
+    serde_json::from_str(text).map_err(|error| broken(path, &format!("it is no JSON: {error}")))
+}
+
+fn toml(path: &Path, text: &str) -> io::Result<toml::Table> {
+    text.parse().map_err(|error: toml::de::Error| {
+        let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
+        broken(path, &format!("it is no TOML: {} at line {line}", error.message()))
+    })
+}
+
+/// Entries of a folder, sorted by name; empty if it does not exist.
+fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let listed = match std::fs::read_dir(folder) {
+        Ok(listed) => listed,
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(Vec::new());
+        }
+        Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {error}", folder.display()))),
+    };
+    let mut paths = listed.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.sort();
+    Ok(paths)
+}
+
+#[cfg(test)]
+#[path = "runtimes_tests.rs"]
+mod tests;

@@ -1,0 +1,154 @@
+//! Why a request to the management API failed, and what the user can do about it.
+
+use std::error::Error;
+use std::{io, iter};
+
+use reqwest::StatusCode;
+use serde_json::Value;
+
+use crate::connection::{TOKEN_VARIABLE, TokenSource, URL_VARIABLE};
+use crate::text_forms::shown;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    #[error("cannot set up the HTTP client")]
+    Client(#[source] reqwest::Error),
+    #[error(transparent)]
+    Proxy(#[from] roadstead_https::ProxyError),
+    #[error("cannot {action}: {url} is unreachable: {reason}; {advice}")]
+    Unreachable { action: String, url: String, reason: String, advice: String },
+    /// The server may have executed the request.
+    #[error(
+        "cannot {action}: the connection to {url} was lost: {reason}; the server may have executed the request, so check before \
+         you try again"
+    )]
+    ConnectionLost { action: String, url: String, reason: String },
+    /// The token is missing or invalid.
+    #[error("cannot {action}: {url} requires a token{advice}")]
+    Unauthorized { action: String, url: String, advice: String },
+    #[error(
+        "cannot {action}: the token's role is too low; changes need a maintainer, and tokens, keys and groups an admin; see `roadstead token create --help`"
+    )]
+    Forbidden { action: String },
+    #[error("cannot {action}: {missing}")]
+    NotFound { action: String, missing: String },
+    /// The server rejected the request and changed nothing.
+    #[error("cannot {action}: {reason}")]
+    Refused { action: String, reason: String },
+    /// The server failed to process the request.
+    #[error("cannot {action}: {url} answers {reason}; the server's log has the cause")]
+    Failed { action: String, url: String, reason: String },
+    /// The response does not come from Roadstead.
+    #[error(
+        "cannot {action}: {url} answers {what}; check that this is the address of Roadstead, and set another with --url or \
+         {URL_VARIABLE}"
+    )]
+    NotRoadstead { action: String, url: String, what: String },
+}
+
+impl ApiError {
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, Self::NotFound { .. })
+    }
+
+    /// The error for a response. `message` is from its body, and `missing` is the text for a 404.
+    pub(super) fn of_status(
+        action: String,
+        url: String,
+        status: StatusCode,
+        message: Option<String>,
+        missing: String,
+        origin: &TokenSource,
+    ) -> Self {
+        match status.as_u16() {
+            300..400 => Self::NotRoadstead { action, url, what: format!("{status}, a redirect") },
+            401 => Self::Unauthorized { action, url, advice: advice_of_token(origin) },
+            403 => Self::Forbidden { action },
+            404 if message.is_none() => Self::NotRoadstead { action, url, what: "404 without a message".to_owned() },
+            404 => Self::NotFound { action, missing },
+            400 | 409 | 422 => {
+                let reason = message.unwrap_or_else(|| format!("{url} answers {status}"));
+                Self::Refused { action, reason }
+            }
+            _ => {
+                let reason = message.map_or_else(|| status.to_string(), |message| format!("{status}: {message}"));
+                Self::Failed { action, url, reason }
+            }
+        }
+    }
+
+    /// The error for a connection that failed.
+    pub(super) fn of_transport(action: String, url: String, error: &reqwest::Error) -> Self {
+        let reason = if error.is_timeout() { "timeout".to_owned() } else { innermost(error) };
+        if !error.is_connect() {
+            return Self::ConnectionLost { action, url, reason };
+        }
+        let advice = if reason.contains("UnknownIssuer") {
+            "set --ca or ROADSTEAD_CA to the certificate authority of the server".to_owned()
+        } else if let Some(advice) = roadstead_https::advice(&reason) {
+            advice.to_owned()
+        } else if is_refused(error) {
+            format!(
+                "check that `roadstead serve` is running there, or set another address with --url or {URL_VARIABLE}"
+            )
+        } else {
+            format!("check the network and the address, --url or {URL_VARIABLE}")
+        };
+        Self::Unreachable { action, url, reason, advice }
+    }
+}
+
+/// Text that follows "requires a token" in the error message.
+fn advice_of_token(origin: &TokenSource) -> String {
+    match origin {
+        TokenSource::None => format!("; set {TOKEN_VARIABLE} or --token-file"),
+        TokenSource::Variable => {
+            format!(", and the one in {TOKEN_VARIABLE} is unknown or has expired; set {TOKEN_VARIABLE} to another")
+        }
+        TokenSource::Login => {
+            ", and the one of the login is unknown or has expired; run `roadstead login` with another".to_owned()
+        }
+        TokenSource::ProviderBlock => ", and the `token` of the provider block is unknown or has expired".to_owned(),
+        TokenSource::File(path) => format!(
+            ", and the one in {} is unknown or has expired; set {TOKEN_VARIABLE} or --token-file to another",
+            path.display()
+        ),
+    }
+}
+
+/// Extracts the text of an error body: `{"message": text}`, `{"message": {field: [reason]}}` or `{"error": text}`.
+pub(super) fn error_message(body: &[u8]) -> Option<String> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let message = match body.get("message").or_else(|| body.get("error"))? {
+        Value::String(text) => text.clone(),
+        Value::Object(fields) => {
+            let reasons = fields.iter().flat_map(|(field, reasons)| {
+                let reasons = reasons.as_array().map_or(std::slice::from_ref(reasons), Vec::as_slice);
+                // `base` stands for the object as a whole.
+                let subject = if field == "base" { String::new() } else { format!("{field} ") };
+                reasons.iter().map(move |reason| format!("{subject}{}", reason.as_str().unwrap_or("is invalid")))
+            });
+            reasons.collect::<Vec<_>>().join("; ")
+        }
+        _ => return None,
+    };
+    Some(shown(&message))
+}
+
+fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    iter::successors(error.source(), |&cause| cause.source())
+}
+
+/// The innermost cause names the failure. The outer ones only say that the request failed.
+fn innermost(error: &reqwest::Error) -> String {
+    causes(error).last().unwrap_or(error).to_string()
+}
+
+fn is_refused(error: &reqwest::Error) -> bool {
+    let mut io_errors = causes(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
+    io_errors.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+#[cfg(test)]
+#[path = "error_tests.rs"]
+mod tests;

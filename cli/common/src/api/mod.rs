@@ -1,0 +1,194 @@
+//! The management API over HTTP: timeouts, the token, and errors that name what a command was doing.
+
+mod error;
+mod not_found;
+mod response;
+mod transport;
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use reqwest::tls::TlsInfo;
+use reqwest::{StatusCode, redirect};
+use roadstead_api::client::{Client, ResponseError};
+use roadstead_api::endpoints::{Lines, Request};
+use roadstead_https::{HttpVersion, Proxies, client_builder};
+use roadstead_proto::certificate_expiry::expiry;
+use roadstead_proto::image::reference::without_command;
+use roadstead_proto::time::Timestamp;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use url::Url;
+
+pub use self::error::ApiError;
+use self::error::error_message;
+pub use self::response::Received;
+use self::transport::{Http, HttpError};
+use crate::connection::{Connection, TokenSource, is_loopback};
+use crate::saved_logins::host_of;
+use crate::text_forms::shown;
+
+/// Most bytes that are read of the response to `/readyz`.
+const READINESS_MAX: usize = 64 * 1024;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Client of a server's management API. The `action` of a call, such as `list groups`, is named in its error.
+#[derive(Debug)]
+pub struct Api {
+    client: Client<Http>,
+    origin: TokenSource,
+    has_private_authority: bool,
+}
+
+/// The response of a server to `/readyz`.
+pub struct Readiness {
+    pub status: StatusCode,
+    /// The reason, or the dependencies that are unavailable.
+    pub text: String,
+    /// `None` without TLS.
+    pub certificate_expires_at: Option<Timestamp>,
+}
+
+impl Api {
+    pub fn new(connection: Connection) -> Result<Self, ApiError> {
+        // A redirect could send the token to another host.
+        let mut builder = client_builder(&connection.authorities, None, HttpVersion::Auto)
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .tls_info(true)
+            .user_agent(concat!("roadstead/", env!("CARGO_PKG_VERSION")));
+        if is_loopback(&connection.url) {
+            // A proxy would look for a loopback address on its own machine.
+            builder = builder.no_proxy();
+        } else {
+            Proxies::from_environment(|name| std::env::var_os(name))?;
+        }
+        let has_private_authority = connection.authorities.is_some();
+        let client = builder.build().map_err(ApiError::Client)?;
+        let Connection { url, token, origin, .. } = connection;
+        Ok(Self { client: Client { transport: Http { client, url, token } }, origin, has_private_authority })
+    }
+
+    /// Server address without a trailing slash.
+    pub fn url(&self) -> &str {
+        self.address().as_str().trim_end_matches('/')
+    }
+
+    /// The name of an image without a pull command, and without the host of this server.
+    pub fn without_own_host<'a>(&self, image: &'a str) -> &'a str {
+        let image = without_command(image);
+        let rest = image.strip_prefix(&host_of(self.address())).and_then(|rest| rest.strip_prefix('/'));
+        rest.unwrap_or(image)
+    }
+
+    pub fn address(&self) -> &Url {
+        &self.client.transport.url
+    }
+
+    pub fn has_token(&self) -> bool {
+        self.client.transport.token.is_some()
+    }
+
+    /// Whether the server has a certificate that other machines may not trust.
+    pub fn has_private_authority(&self) -> bool {
+        self.has_private_authority
+    }
+
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        action: impl Display,
+        request: Request<T>,
+    ) -> Result<Received<T>, ApiError> {
+        let attempt = Attempt::new(&action, &request);
+        let json = self.client.call(request.read_as()).await;
+        json.and_then(Received::decode).map_err(|error| self.error(attempt, error))
+    }
+
+    /// Reads all pages of a list.
+    pub async fn list<T: DeserializeOwned>(
+        &self,
+        action: impl Display,
+        request: Request<Vec<T>>,
+    ) -> Result<Received<Vec<T>>, ApiError> {
+        self.list_first(usize::MAX, action, request).await
+    }
+
+    pub async fn list_first<T: DeserializeOwned>(
+        &self,
+        most: usize,
+        action: impl Display,
+        request: Request<Vec<T>>,
+    ) -> Result<Received<Vec<T>>, ApiError> {
+        let attempt = Attempt::new(&action, &request);
+        let page = self.client.list::<Value>(request.read_as(), most).await;
+        page.and_then(|page| Received::decode(page.entries.into())).map_err(|error| self.error(attempt, error))
+    }
+
+    /// Starts long work. `each` gets the lines that report its progress.
+    pub async fn lines<T: DeserializeOwned>(
+        &self,
+        action: impl Display,
+        request: Request<Lines<T>>,
+        mut each: impl FnMut(T),
+    ) -> Result<(), ApiError> {
+        let attempt = Attempt::new(&action, &request);
+        let read = async {
+            let mut lines = self.client.lines(request).await?;
+            while let Some(line) = lines.next().await? {
+                each(line);
+            }
+            Ok(())
+        };
+        read.await.map_err(|error| self.error(attempt, error))
+    }
+
+    /// Asks the server whether it is ready.
+    pub async fn readiness(&self, action: impl Display) -> Result<Readiness, ApiError> {
+        let failed = |error| ApiError::of_transport(action.to_string(), self.url().to_owned(), &error);
+        let mut response =
+            self.client.transport.client.get(format!("{}/readyz", self.url())).send().await.map_err(failed)?;
+        let tls = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
+        let certificate_expires_at = tls.and_then(|certificate| expiry(&certificate.into()));
+        let mut text = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(failed)?.filter(|_| text.len() < READINESS_MAX) {
+            text.extend_from_slice(&chunk);
+        }
+        Ok(Readiness { status: response.status(), text: String::from_utf8_lossy(&text).into(), certificate_expires_at })
+    }
+
+    fn error(&self, Attempt { action, missing }: Attempt, error: HttpError) -> ApiError {
+        let url = self.url().to_owned();
+        match error {
+            HttpError::Connection(error) => ApiError::of_transport(action, url, &error),
+            HttpError::RevealsToken => {
+                let reason = "a password contains the token of this command, which the upstream would receive";
+                ApiError::Refused { action, reason: reason.to_owned() }
+            }
+            HttpError::Response(ResponseError::UrlTooLong) => {
+                ApiError::Refused { action, reason: "the arguments are too long for a URL".to_owned() }
+            }
+            HttpError::Response(ResponseError::Unexpected(what)) => {
+                ApiError::NotRoadstead { action, url, what: shown(&what) }
+            }
+            HttpError::Response(ResponseError::Status { status, body }) => {
+                // The error page of a proxy may quote the request with its token.
+                let tokens = self.client.transport.token.iter();
+                let hide = |text| tokens.fold(text, |text: String, token| text.replace(token.expose(), "[token]"));
+                ApiError::of_status(action, url, status, error_message(&body).map(hide), missing, &self.origin)
+            }
+        }
+    }
+}
+
+/// The texts for the error of a request.
+struct Attempt {
+    action: String,
+    /// For a 404.
+    missing: String,
+}
+
+impl Attempt {
+    fn new<T>(action: &dyn Display, request: &Request<T>) -> Self {
+        Self { action: action.to_string(), missing: not_found::describe(request.operation.path, &request.arguments) }
+    }
+}

@@ -1,0 +1,72 @@
+//! Names the objects that a 404 is about. The API answers "404 Not found" for all of them, so the names come from the request.
+
+use roadstead_api::endpoints::Arguments;
+
+use crate::text_forms::shown;
+
+/// A kind of object that requests name.
+struct ObjectKind {
+    name: &'static str,
+    /// The path segment before its ID.
+    collection: &'static str,
+    /// The parameter with its ID.
+    parameter: Option<&'static str>,
+    /// The command that lists them.
+    list: &'static str,
+}
+
+const KINDS: [ObjectKind; 6] = [
+    ObjectKind { name: "group", collection: "groups", parameter: Some("group_id"), list: "group list" },
+    ObjectKind { name: "registry", collection: "registries", parameter: Some("registry_id"), list: "registry list" },
+    ObjectKind { name: "upstream", collection: "upstreams", parameter: Some("upstream_id"), list: "upstream list" },
+    ObjectKind { name: "link", collection: "registry_upstreams", parameter: None, list: "registry show REGISTRY" },
+    ObjectKind { name: "token", collection: "tokens", parameter: None, list: "token list" },
+    ObjectKind { name: "signing key", collection: "signing_keys", parameter: None, list: "key signing" },
+];
+
+/// What is missing, and how to find what exists. `path` is that of the endpoint, with `{id}`.
+pub(super) fn describe(path: &str, arguments: &Arguments) -> String {
+    let id = |kind: &ObjectKind| {
+        if path.contains(&format!("/{}/{{id}}", kind.collection)) {
+            return Some(arguments.id.clone());
+        }
+        let (_, id) = arguments.fields.iter().find(|(name, _)| Some(name.as_str()) == kind.parameter)?;
+        Some(id.as_str().map_or_else(|| id.to_string(), str::to_owned))
+    };
+    let (objects, lists): (Vec<String>, Vec<String>) = KINDS
+        .iter()
+        .filter_map(|kind| {
+            Some((format!("{} `{}`", kind.name, shown(&id(kind)?)), format!("`roadstead {}`", kind.list)))
+        })
+        .unzip();
+    if objects.is_empty() {
+        return format!("the server has nothing at {}; check that it has the version of this program", shown(path));
+    }
+    format!("{} does not exist, or the token has no access to it; see {}", objects.join(" or "), lists.join(" and "))
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_api::{Request, v1, v4};
+    use serde_json::json;
+
+    use super::*;
+
+    fn missing<T>(request: Request<T>) -> String {
+        describe(request.operation.path, &request.arguments)
+    }
+
+    #[test]
+    fn objects_are_found_in_path_query_and_body() {
+        let link = json!({ "registry_id": 2, "upstream_id": 3 });
+        for (text, beginning) in [
+            (missing(v4::LIST_REGISTRIES.id("a/b".into())), "group `a/b` does not"),
+            (missing(v1::LIST_RULES.id(7)), "upstream `7` does not exist"),
+            (missing(v1::LIST_TOKENS.unchecked_fields(json!({ "group_id": "b" }))), "group `b` does not exist"),
+            (missing(v1::CREATE_LINK.unchecked_fields(link)), "registry `2` or upstream `3`"),
+            (missing(v1::LIST_EXPIRIES), "the server has nothing at /api/v1/expiries"),
+        ] {
+            assert!(text.starts_with(beginning), "{text}");
+        }
+    }
+}

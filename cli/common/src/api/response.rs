@@ -1,0 +1,48 @@
+//! A response of the management API.
+
+use std::ops::Deref;
+
+use roadstead_api::client::ResponseError;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::transport::HttpError;
+
+/// A decoded response.
+pub struct Received<T> {
+    value: T,
+    /// The JSON that the server sent, for `--output json`.
+    json: Value,
+}
+
+impl<T: DeserializeOwned> Received<T> {
+    pub(super) fn decode(json: Value) -> Result<Self, HttpError> {
+        let unexpected = |error| ResponseError::Unexpected(format!("with unexpected JSON: {error}"));
+        Ok(Self { value: T::deserialize(&json).map_err(unexpected)?, json })
+    }
+}
+
+impl<T> Received<T> {
+    pub fn into_value(self) -> T {
+        self.value
+    }
+
+    pub fn into_json(self) -> Value {
+        self.json
+    }
+}
+
+impl<T> Received<Vec<T>> {
+    /// Takes an item out of a list.
+    pub fn take(mut self, index: usize) -> Received<T> {
+        Received { value: self.value.swap_remove(index), json: self.json[index].take() }
+    }
+}
+
+impl<T> Deref for Received<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}

@@ -1,0 +1,210 @@
+//! Finds the server address and the token: from flags, variables, a saved login, or the data directory.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use roadstead_https::Certificates;
+use roadstead_proto::configuration::secret::Secret;
+use url::{Host, Url};
+
+use crate::arguments::Format;
+use crate::own_secrets::is_token;
+use crate::private_file;
+use crate::private_folder::is_in_use;
+use crate::saved_logins::{Login, Logins, SavedToken, host_of};
+
+pub(super) const URL_VARIABLE: &str = "ROADSTEAD_URL";
+pub const TOKEN_VARIABLE: &str = "ROADSTEAD_TOKEN";
+pub const CA_VARIABLE: &str = "ROADSTEAD_CA";
+/// Default address of `roadstead serve`.
+const URL: &str = "http://127.0.0.1:8080";
+/// Default admin token file of `roadstead serve`.
+const TOKEN_FILE: &str = "./roadstead-data/admin-token";
+
+// Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
+#[derive(Debug, Default, clap::Args)]
+#[command(next_help_heading = "Server")]
+pub struct ServerAccess {
+    /// The server's URL [default: http://127.0.0.1:8080] [environment: ROADSTEAD_URL]
+    #[arg(long, value_name = "URL", global = true)]
+    pub url: Option<String>,
+
+    /// The file that contains the token [environment, for the token itself: ROADSTEAD_TOKEN]
+    #[arg(long, value_name = "FILE", global = true)]
+    pub token_file: Option<PathBuf>,
+
+    /// Certificate authorities (PEM) to trust for the server, besides those of the system [environment: ROADSTEAD_CA]
+    #[arg(long, value_name = "FILE", global = true)]
+    pub ca: Option<PathBuf>,
+
+    /// The output format
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t, global = true)]
+    pub output: Format,
+}
+
+/// Server address and token.
+#[derive(Debug)]
+pub struct Connection {
+    /// Without a trailing slash and without `/api/…`.
+    pub url: Url,
+    /// Without a token, only requests that need no authentication succeed.
+    pub token: Option<Secret>,
+    /// Named in the error message when the server rejects the token.
+    pub origin: TokenSource,
+    /// Trusted besides those of the system.
+    pub authorities: Option<Certificates>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TokenSource {
+    None,
+    Variable,
+    /// A file, either named by a flag or found at the default path.
+    File(PathBuf),
+    /// The user is signed in to the server.
+    Login,
+    /// `token` in the `provider` block of Terraform.
+    ProviderBlock,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ServerAccessError {
+    /// The text is not a URL. It is omitted if it may contain a password.
+    #[error(
+        "{from} is not the URL of a server; write one such as http://127.0.0.1:8080, without credentials or a query"
+    )]
+    Url {
+        /// The flag or variable that holds the text.
+        from: &'static str,
+    },
+    #[error("cannot read the token from {}; set --token-file to another file, or set {TOKEN_VARIABLE}", path.display())]
+    File { path: PathBuf, source: io::Error },
+    #[error("cannot read the certificate authorities from {}; set --ca or {CA_VARIABLE} to a PEM file: {reason}", path.display())]
+    Authorities { path: PathBuf, reason: String },
+    #[error("cannot read the token from standard input")]
+    Input(#[source] io::Error),
+    #[error("there is no home directory for the login; set HOME")]
+    NoHome,
+    /// The file or variable does not contain a token.
+    #[error("{0} does not contain a valid token, which is one word of ASCII characters")]
+    NoToken(String),
+}
+
+impl Connection {
+    /// Reads address and token from the flags, then from the environment.
+    pub fn find(access: ServerAccess, variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, ServerAccessError> {
+        Self::find_with(access, variable, Path::new(TOKEN_FILE))
+    }
+
+    fn find_with(
+        access: ServerAccess,
+        variable: impl Fn(&str) -> Option<OsString>,
+        found: &Path,
+    ) -> Result<Self, ServerAccessError> {
+        let set = |name| variable(name).filter(|value| !value.is_empty());
+        let url = server_url(access.url.as_deref(), &variable)?;
+        let login = Logins::of_user(&variable).and_then(|logins| logins.get(&host_of(&url)).ok().flatten());
+        // Not for plain HTTP after a login over TLS, and not the other way round.
+        let login = login.filter(|login| login.url.origin() == url.origin());
+        let ca = access.ca.or_else(|| set(CA_VARIABLE).map(PathBuf::from));
+        let (token, origin) = match (access.token_file, set(TOKEN_VARIABLE)) {
+            (Some(path), _) => (Some(read_existing(&path)?), TokenSource::File(path)),
+            (None, Some(text)) => {
+                let token = Secret::new(text.to_string_lossy().trim());
+                (Some(token), TokenSource::Variable)
+            }
+            (None, None) if let Some(login) = login => {
+                return Self::of_login(Login { url, ca: ca.or(login.ca), ..login });
+            }
+            // The admin token of the local server is never sent to another machine, nor while the server is down: another user's
+            // program may listen at its address.
+            (None, None) if is_loopback(&url) && found.parent().is_some_and(is_in_use) => match read(found)? {
+                Some(token) => (Some(token), TokenSource::File(found.to_owned())),
+                None => (None, TokenSource::None),
+            },
+            (None, None) => (None, TokenSource::None),
+        };
+        Self::new(url, token, origin, ca.as_deref())
+    }
+
+    /// Reads the files that a login names.
+    pub fn of_login(login: Login) -> Result<Self, ServerAccessError> {
+        let Login { url, token, ca } = login;
+        let (token, origin) = match token {
+            None => (None, TokenSource::None),
+            Some(SavedToken::Token(token)) => (Some(Secret::new(token)), TokenSource::Login),
+            Some(SavedToken::TokenFile(path)) => (Some(read_existing(&path)?), TokenSource::File(path)),
+        };
+        Self::new(url, token, origin, ca.as_deref())
+    }
+
+    fn new(url: Url, token: Option<Secret>, origin: TokenSource, ca: Option<&Path>) -> Result<Self, ServerAccessError> {
+        if token.as_ref().is_some_and(|token| !is_token(token)) {
+            return Err(ServerAccessError::NoToken(match &origin {
+                TokenSource::File(path) => path.display().to_string(),
+                TokenSource::Login | TokenSource::ProviderBlock => "the input".to_owned(),
+                TokenSource::Variable | TokenSource::None => TOKEN_VARIABLE.to_owned(),
+            }));
+        }
+        let authorities = ca.map(read_authorities).transpose()?;
+        Ok(Self { url, token, origin, authorities })
+    }
+}
+
+/// The URL of the server, from the flag or the environment.
+pub fn server_url(flag: Option<&str>, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Url, ServerAccessError> {
+    match (flag, variable(URL_VARIABLE).filter(|value| !value.is_empty())) {
+        (Some(text), _) => server(text).ok_or(ServerAccessError::Url { from: "--url" }),
+        (None, Some(text)) => text.to_str().and_then(server).ok_or(ServerAccessError::Url { from: URL_VARIABLE }),
+        (None, None) => Ok(server(URL).expect("the default is an address")),
+    }
+}
+
+fn read_existing(path: &Path) -> Result<Secret, ServerAccessError> {
+    let missing = || ServerAccessError::File { path: path.to_owned(), source: io::ErrorKind::NotFound.into() };
+    read(path)?.ok_or_else(missing)
+}
+
+fn read_authorities(path: &Path) -> Result<Certificates, ServerAccessError> {
+    let failed = |reason: String| ServerAccessError::Authorities { path: path.to_owned(), reason };
+    let pem = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
+    Certificates::from_pem(&pem).map_err(|error| failed(error.to_string()))
+}
+
+/// Reads a token file. The default one counts as missing if this user may not read it, because it was not named
+/// explicitly.
+fn read(path: &Path) -> Result<Option<Secret>, ServerAccessError> {
+    match private_file::read(path) {
+        Ok(found) => Ok(found.map(|found| found.content)),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && path == Path::new(TOKEN_FILE) => Ok(None),
+        Err(source) => Err(ServerAccessError::File { path: path.to_owned(), source }),
+    }
+}
+
+/// Accepts the address of the API as well as that of the server.
+fn server(text: &str) -> Option<Url> {
+    let text = text.trim().trim_end_matches('/');
+    let text = text.strip_suffix("/api/v4").or_else(|| text.strip_suffix("/api/v1")).unwrap_or(text);
+    let url = Url::parse(text.trim_end_matches('/')).ok()?;
+    let plain = matches!(url.scheme(), "http" | "https")
+        && url.has_host()
+        && url.username().is_empty()
+        && url.password().is_none()
+        && url.query().is_none()
+        && url.fragment().is_none();
+    plain.then_some(url)
+}
+
+/// Whether the address is on this machine.
+pub fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.to_canonical().is_loopback(),
+        None => false,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,75 @@
+//! Warns about a private upstream without `owns` before a public one, for `--check-config` and `doctor`.
+
+use roadstead_proto::configuration::upstream::UpstreamUrl;
+
+/// Registries with public images, besides Docker Hub.
+const PUBLIC: [&str; 8] = [
+    "gcr.io",
+    "ghcr.io",
+    "mcr.microsoft.com",
+    "mirror.gcr.io",
+    "public.ecr.aws",
+    "quay.io",
+    "registry.gitlab.com",
+    "registry.k8s.io",
+];
+
+/// What the warning depends on.
+pub struct OrderedUpstream<'a> {
+    pub name: &'a str,
+    pub url: UpstreamUrl,
+    pub has_credentials: bool,
+    pub owns_names: bool,
+}
+
+impl OrderedUpstream<'_> {
+    fn is_well_known(&self) -> bool {
+        self.url.is_docker_hub() || self.url.registry_host().is_some_and(|host| PUBLIC.contains(&&*host))
+    }
+
+    fn is_more_private_than(&self, later: &Self) -> bool {
+        // Most accounts at Docker Hub only raise the rate limit.
+        if self.has_credentials && !self.url.is_docker_hub() {
+            return later.is_well_known() || !later.has_credentials;
+        }
+        !self.is_well_known() && later.is_well_known()
+    }
+}
+
+/// The warnings for the upstreams of a registry, which are given in lookup order.
+pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec<String> {
+    let asked_for_all: Vec<_> = upstreams.filter(|upstream| !upstream.owns_names).collect();
+    let warning = |(at, private): (usize, &OrderedUpstream<'a>)| {
+        let public = asked_for_all[at + 1..].iter().find(|later| private.is_more_private_than(later))?.name;
+        Some(format!(
+            "upstream `{}` looks private and is asked before `{public}` for every image, so its outage can stop public \
+             images, and public images can take its names: list its images in `owns`",
+            private.name
+        ))
+    };
+    asked_for_all.iter().enumerate().filter_map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_private_upstream_without_owned_names_before_a_public_one_is_reported() {
+        let upstream = |(name, has_credentials, owns_names)| {
+            let url = format!("https://{name}").parse().unwrap();
+            OrderedUpstream { name, url, has_credentials, owns_names }
+        };
+        let hub = ("docker.io", true, false);
+        for (order, count) in [
+            ([("a.example", true, false), ("b.example", false, false)], 1),
+            ([("a.example", false, false), hub], 1),
+            ([("ghcr.io", true, false), hub], 1),
+            ([("a.example", true, true), hub], 0),
+            ([hub, ("quay.io", false, false)], 0),
+            ([("a.example", true, false), ("b.example", true, false)], 0),
+        ] {
+            assert_eq!(warnings(order.into_iter().map(upstream)).len(), count, "{order:?}");
+        }
+    }
+}

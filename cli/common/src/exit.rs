@@ -1,0 +1,92 @@
+//! Exit codes, and the output at the end of a process.
+
+use std::error::Error;
+use std::fmt::{self, Display};
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+/// Failure at run time.
+pub const FAILURE: u8 = 1;
+/// Invalid command line or configuration (`EX_USAGE` of sysexits.h): a restart does not help.
+pub const USAGE: u8 = 64;
+
+/// Exit code after `--help`, `--version` or an invalid command line.
+pub fn after_parsing(error: &clap::Error) -> ExitCode {
+    let printed = error.print();
+    if error.use_stderr() {
+        return ExitCode::from(USAGE);
+    }
+    exit_code(flushed(printed))
+}
+
+/// Standard output could not be written.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write the result to standard output: {0}; the command itself has succeeded")]
+pub struct OutputError(#[source] io::Error);
+
+/// Writes a result to standard output. A reader that stops early, such as `head`, is not an error.
+pub fn print(output: &impl Display) -> Result<(), OutputError> {
+    flushed(write!(io::stdout(), "{output}"))
+}
+
+/// Prints progress to standard error.
+pub fn progress(text: fmt::Arguments<'_>) {
+    // Standard error may be closed.
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
+fn flushed(written: io::Result<()>) -> Result<(), OutputError> {
+    match written.and_then(|()| io::stdout().flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(OutputError(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Prints a result and returns the exit code.
+pub fn print_and_exit(output: &impl Display) -> ExitCode {
+    exit_code(print(output))
+}
+
+fn exit_code(printed: Result<(), OutputError>) -> ExitCode {
+    printed.map_or_else(|error| failed(FAILURE, &error), |()| ExitCode::SUCCESS)
+}
+
+/// Prints an error with its causes on one line, and returns the exit code.
+pub fn failed(code: u8, error: &(dyn Error + 'static)) -> ExitCode {
+    let _ = writeln!(std::io::stderr(), "roadstead: {}", sentence(error));
+    ExitCode::from(code)
+}
+
+/// Joins an error and its causes. Skips a cause that an outer message already contains.
+pub fn sentence(error: &(dyn Error + 'static)) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(cause) = source {
+        let message = cause.to_string();
+        if !text.contains(&message) {
+            text.push_str(": ");
+            text.push_str(&message);
+        }
+        source = cause.source();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("{text}")]
+    struct Outer {
+        text: &'static str,
+        source: std::io::Error,
+    }
+
+    #[test]
+    fn each_cause_appears_once() {
+        let error = |text| Outer { text, source: std::io::Error::other("no space left") };
+        assert_eq!(sentence(&error("cannot write")), "cannot write: no space left");
+        assert_eq!(sentence(&error("cannot write, no space left")), "cannot write, no space left");
+    }
+}

@@ -1,0 +1,13 @@
+//! What the commands, the Terraform provider and the servers share: text forms of values, private files, and the connection to a server.
+
+pub mod api;
+pub mod arguments;
+pub mod connection;
+pub mod dependency_confusion;
+pub mod exit;
+pub mod own_secrets;
+pub mod private_file;
+pub mod private_folder;
+pub mod saved_logins;
+pub mod text_forms;
+pub mod upstream_table;

@@ -1,0 +1,119 @@
+//! The servers that the user is signed in to, with their tokens: a file for each in `~/.config/roadstead/logins`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use roadstead_proto::configuration::secret::Secret;
+use serde::{Deserialize, Serialize};
+use url::Url;
+
+use crate::own_secrets::LOGINS;
+use crate::private_file;
+use crate::private_folder::{close, create_private};
+
+/// The directory with the files. Their names are hosts, with a port unless it is the default one.
+#[derive(Debug)]
+pub struct Logins(PathBuf);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Login {
+    pub url: Url,
+    /// `None` after `docker logout`. The rest is kept for the next `docker login`.
+    #[serde(flatten)]
+    pub token: Option<SavedToken>,
+    /// File with certificate authorities for the server.
+    pub ca: Option<PathBuf>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SavedToken {
+    Token(String),
+    /// Read for each use, because the token in it may be renewed.
+    TokenFile(PathBuf),
+}
+
+impl std::fmt::Debug for SavedToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Token(_) => f.write_str("Token"),
+            Self::TokenFile(path) => f.debug_tuple("TokenFile").field(path).finish(),
+        }
+    }
+}
+
+impl Logins {
+    /// `None` without a home directory.
+    pub fn of_user(variable: &impl Fn(&str) -> Option<OsString>) -> Option<Self> {
+        let set = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let configuration = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
+        Some(Self(configuration.join(LOGINS)))
+    }
+
+    fn path(&self, host: &str) -> PathBuf {
+        self.0.join(format!("{host}.json"))
+    }
+
+    pub fn get(&self, host: &str) -> io::Result<Option<Login>> {
+        let path = self.path(host);
+        let Some(file) = private_file::read(&path)? else { return Ok(None) };
+        let invalid = |error| io::Error::other(format!("{}: {error}; run `roadstead login` again", path.display()));
+        let login: Login = serde_json::from_str(file.content.expose()).map_err(invalid)?;
+        // Another one would send the token to a server for which it is not.
+        Ok(Some(login).filter(|login| host_of(&login.url) == host))
+    }
+
+    pub fn save(&self, host: &str, login: &Login) -> io::Result<()> {
+        create_private(&self.0)?;
+        close(&self.0)?;
+        private_file::replace(&self.path(host), &Secret::new(serde_json::to_string(login)?))
+    }
+
+    /// Returns whether the user was signed in.
+    pub fn remove(&self, host: &str) -> io::Result<bool> {
+        match fs::remove_file(self.path(host)) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn hosts(&self) -> io::Result<Vec<String>> {
+        let files = match fs::read_dir(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            files => files?,
+        };
+        let names = files.map(|file| file.map(|file| file.file_name().to_string_lossy().into_owned()));
+        let names = names.collect::<io::Result<Vec<_>>>()?;
+        Ok(names.iter().filter_map(|name| name.strip_suffix(".json").map(str::to_owned)).collect())
+    }
+}
+
+/// The host of a server as in image names: with the port unless it is the default one.
+pub fn host_of(url: &Url) -> String {
+    let host = url.host_str().unwrap_or_default();
+    url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_is_kept_until_it_is_removed() {
+        let home = tempfile::tempdir().unwrap();
+        let variable = |name: &str| (name == "HOME").then(|| home.path().into());
+        let logins = Logins::of_user(&variable).unwrap();
+        assert_eq!((logins.get("a.example").unwrap(), logins.hosts().unwrap()), (None, Vec::new()));
+        let url: Url = "https://a.example:8443".parse().unwrap();
+        let login = |token| Login { url: url.clone(), token, ca: None };
+        for token in [None, Some(SavedToken::Token("rst_x".into())), Some(SavedToken::TokenFile("/run/token".into()))] {
+            logins.save(&host_of(&url), &login(token.clone())).unwrap();
+            assert_eq!(logins.get("a.example:8443").unwrap(), Some(login(token)));
+        }
+        assert_eq!(logins.hosts().unwrap(), ["a.example:8443"]);
+        assert!(logins.remove("a.example:8443").unwrap() && !logins.remove("a.example:8443").unwrap());
+        assert!(Logins::of_user(&|_| None).is_none());
+    }
+}

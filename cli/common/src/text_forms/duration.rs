@@ -1,0 +1,86 @@
+//! Text form of durations.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// A duration: `30s`, `5m`, `24h`, `7d`, `1h 30m`, or `0`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DurationText(pub Duration);
+
+serde_as_text!(DurationText);
+
+/// The text is not a duration.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{0}` is not a duration; write a number and a unit, such as 30s, 5m, 24h or 7d")]
+pub struct DurationTextError(String);
+
+impl FromStr for DurationText {
+    type Err = DurationTextError;
+
+    fn from_str(text: &str) -> Result<Self, DurationTextError> {
+        let error = || DurationTextError(text.to_owned());
+        let duration = humantime::parse_duration(text).map_err(|_| error())?;
+        // Durations are stored in milliseconds. A shorter one would become zero, which means "for ever" or "never".
+        duration.subsec_nanos().is_multiple_of(1_000_000).then_some(Self(duration)).ok_or_else(error)
+    }
+}
+
+impl fmt::Display for DurationText {
+    /// Uses the largest unit that divides the duration: `24h`, not `1day`, because defaults are written like that.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let millis = self.0.as_millis();
+        for (unit, name) in [(3_600_000, "h"), (60_000, "m"), (1000, "s")] {
+            if millis > 0 && millis.is_multiple_of(unit) {
+                return write!(f, "{}{name}", millis / unit);
+            }
+        }
+        if millis == 0 { f.write_str("0") } else { write!(f, "{millis}ms") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// In particular, only zero is displayed, stored or parsed as zero, which means "for ever" for some settings.
+        #[test]
+        fn a_span_is_read_as_it_is_shown(text in "([0-9]{1,5} ?(ns|us|ms|s|m|h)|[0-9]{1,3}(d|w)|[0-9]{1,2}(months|y))( [0-9]{1,3}(ms|s|m))?") {
+            let Ok(span) = text.parse::<DurationText>() else { return Ok(()) };
+            prop_assert_eq!(span.to_string().parse(), Ok(span), "{}", text);
+            prop_assert_eq!(span.0.is_zero(), span.0.as_millis() == 0, "{}", text);
+        }
+
+        #[test]
+        fn a_span_is_what_it_says(number in 0_u64..1_000_000, unit in prop::sample::select(vec!["ms", "s", "m", "h", "d"])) {
+            let milliseconds = match unit { "ms" => 1, "s" => 1000, "m" => 60_000, "h" => 3_600_000, _ => 86_400_000 };
+            let span: DurationText = format!("{number}{unit}").parse().unwrap();
+            prop_assert_eq!(span.0, Duration::from_millis(number * milliseconds));
+        }
+
+        #[test]
+        fn any_text_has_an_answer(text in "[0-9]{0,30}[a-zµ ]{0,4}|\\PC{0,20}") {
+            let _ = text.parse::<DurationText>();
+        }
+    }
+
+    #[test]
+    fn reads_what_people_write() {
+        for (text, seconds) in [("0", 0), ("0s", 0), ("30s", 30), ("90m", 5400), ("24h", 86_400), ("7d", 604_800)] {
+            assert_eq!(text.parse(), Ok(DurationText(Duration::from_secs(seconds))), "{text}");
+        }
+        for text in ["", "24", "-1h", "1 fortnight", "h", "1us", "1s 1ns"] {
+            assert_eq!(text.parse::<DurationText>(), Err(DurationTextError(text.to_owned())), "{text}");
+        }
+    }
+
+    #[test]
+    fn shows_what_was_written() {
+        for text in ["0", "30s", "90m", "24h", "168h", "1500ms"] {
+            assert_eq!(text.parse::<DurationText>().unwrap().to_string(), text);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! How values are written in flags, configuration files and output: durations, sizes, addresses and tables.
+
+/// Reads and writes a type in TOML by its text form.
+macro_rules! serde_as_text {
+    ($type:ty) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                <String as serde::Deserialize>::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+mod duration;
+mod host_port;
+mod network;
+mod protected_images;
+mod size;
+mod table;
+
+pub use duration::DurationText;
+pub use host_port::{HostPort, listen_address};
+pub use network::Network;
+pub use protected_images::ProtectedImages;
+pub use size::{STORE_SIZE_MIN, SizeText};
+pub use table::{UNKNOWN, aligned, shown};

@@ -1,0 +1,117 @@
+//! Text form of sizes in bytes.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A number of bytes: `4096`, `64MiB`, `10GB`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SizeText(pub u64);
+
+serde_as_text!(SizeText);
+
+/// A smaller size of the object store is a missing unit, and would delete nearly all images.
+pub const STORE_SIZE_MIN: u64 = 1 << 20;
+
+/// The text is not a size.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{0}` is not a size; write a number and a unit, such as 512MiB, 4GiB or 2TB")]
+pub struct SizeTextError(String);
+
+/// From large to small in each family. Sizes are displayed in binary units.
+const UNITS: [(&str, u64); 9] = [
+    ("TiB", 1 << 40),
+    ("GiB", 1 << 30),
+    ("MiB", 1 << 20),
+    ("KiB", 1 << 10),
+    ("TB", 1_000_000_000_000),
+    ("GB", 1_000_000_000),
+    ("MB", 1_000_000),
+    ("kB", 1000),
+    ("B", 1),
+];
+
+impl FromStr for SizeText {
+    type Err = SizeTextError;
+
+    fn from_str(text: &str) -> Result<Self, SizeTextError> {
+        let error = || SizeTextError(text.to_owned());
+        let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+        let (number, unit) = text.split_at(digits);
+        let factor = match unit.trim_start() {
+            "" => 1,
+            unit => UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(error)?.1,
+        };
+        number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor)).map(Self).ok_or_else(error)
+    }
+}
+
+impl fmt::Display for SizeText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match UNITS.iter().take(4).find(|(_, factor)| self.0 > 0 && self.0.is_multiple_of(*factor)) {
+            Some((name, factor)) => write!(f, "{}{name}", self.0 / factor),
+            None => write!(f, "{}B", self.0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// The expected number of bytes, computed in 128 bits to avoid overflow.
+    fn meant(number: &str, unit: &str) -> Option<u64> {
+        let factor: u128 = match unit {
+            "" | "B" => 1,
+            "kB" => 1000,
+            "MB" => 1000 * 1000,
+            "GB" => 1000 * 1000 * 1000,
+            "TB" => 1000 * 1000 * 1000 * 1000,
+            "KiB" => 1024,
+            "MiB" => 1024 * 1024,
+            "GiB" => 1024 * 1024 * 1024,
+            "TiB" => 1024 * 1024 * 1024 * 1024,
+            _ => return None,
+        };
+        let number: u128 = number.parse().ok()?;
+        u64::try_from(number.checked_mul(factor)?).ok()
+    }
+
+    proptest! {
+        #[test]
+        fn a_size_is_what_it_says_or_refused(number in "[0-9]{0,21}", space in " {0,2}", unit in "[kKMGT]?i?B?|[a-zé.-]{0,3}") {
+            let text = format!("{number}{space}{unit}");
+            prop_assert_eq!(text.parse::<SizeText>().ok(), meant(&number, &unit).map(SizeText), "{}", text);
+        }
+
+        #[test]
+        fn a_size_is_read_as_it_is_shown(bytes in prop_oneof![any::<u64>(), (0_u64..5000).prop_map(|mib| mib << 20)]) {
+            prop_assert_eq!(SizeText(bytes).to_string().parse(), Ok(SizeText(bytes)));
+        }
+
+        #[test]
+        fn any_text_has_an_answer(text in "\\PC{0,20}") {
+            let _ = text.parse::<SizeText>();
+        }
+    }
+
+    #[test]
+    fn reads_what_people_write() {
+        let table =
+            [("0", 0), ("4096", 4096), ("10MB", 10_000_000), ("64MiB", 64 << 20), ("2 GiB", 2 << 30), ("1B", 1)];
+        for (text, bytes) in table {
+            assert_eq!(text.parse(), Ok(SizeText(bytes)), "{text}");
+        }
+        for text in ["", "MiB", "1X", "-1", "1.5GiB", "99999999999GiB"] {
+            assert_eq!(text.parse::<SizeText>(), Err(SizeTextError(text.to_owned())), "{text}");
+        }
+    }
+
+    #[test]
+    fn shows_what_was_written() {
+        for text in ["0B", "64MiB", "2GiB", "1KiB", "1000B"] {
+            assert_eq!(text.parse::<SizeText>().unwrap().to_string(), text);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! `[[upstream]]`: an upstream in the file of `roadstead apply`, and in the configuration file for the first start.
+//!
+//! The table has keys for the name, the address and the credentials. Its other keys are those of [`upstream_settings`].
+
+use std::convert::Infallible;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use roadstead_api::schema::without_unknown_keys;
+use roadstead_api::spec::{Field, FieldKind, upstream_settings};
+use roadstead_api::{Rule, UpstreamSpec};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
+use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::text_forms::{DurationText, shown};
+
+/// One `[[upstream]]`, or one `--upstream` of a first start.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct UpstreamTable {
+    /// The group, by number or path.
+    pub group: Option<String>,
+    pub name: String,
+    pub url: String,
+    pub username: Option<String>,
+    /// File that contains the password.
+    pub password_file: Option<PathBuf>,
+    /// Environment variable that contains the password.
+    pub password_env: Option<String>,
+    /// Whether it has the key `password`, which is rejected with a better message than "unknown field".
+    #[serde(skip)]
+    pub has_password: bool,
+    /// The other keys, as they are written.
+    #[serde(flatten)]
+    settings: toml::Table,
+}
+
+const OWN_KEYS: [&str; 7] = ["group", "name", "url", "username", "password_file", "password_env", "password"];
+
+/// The value of a setting is refused.
+#[derive(Debug, thiserror::Error)]
+#[error("`{key}` of upstream `{}`: {reason}", shown(upstream))]
+pub struct InvalidSetting {
+    key: &'static str,
+    upstream: String,
+    reason: String,
+}
+
+impl UpstreamTable {
+    /// Validates the settings, and returns them in the form that the server stores. Reads the file that `ca` may name.
+    pub fn settings(&self) -> Result<UpstreamSpec, InvalidSetting> {
+        let mut values = Map::new();
+        for field in upstream_settings() {
+            let Some(written) = self.settings.get(field.key()) else { continue };
+            let value = match written.as_str() {
+                Some(path) if field.name == "ca" && !path.is_empty() && !path.contains("-----BEGIN") => {
+                    std::fs::read_to_string(path)
+                        .map(Value::from)
+                        .map_err(|error| format!("cannot read {path}: {error}"))
+                }
+                _ => api_value(field, written),
+            };
+            let invalid = |reason| InvalidSetting { key: field.key(), upstream: self.name.clone(), reason };
+            let stored = value.and_then(|value| field.stored(&value)).map_err(invalid)?;
+            values.insert(field.name.clone(), field.requested(&stored));
+        }
+        Ok(UpstreamSpec::from_values(values).expect("each value has been validated"))
+    }
+}
+
+/// Converts the value of a key to that of its field in the API.
+fn api_value(field: &Field, written: &toml::Value) -> Result<Value, String> {
+    match field.kind {
+        FieldKind::Seconds => whole_seconds(&written.as_str().map_or_else(|| written.to_string(), str::to_owned)),
+        _ => Ok(json!(written)),
+    }
+}
+
+/// Parses a duration such as `24h` for a field of the kind [`FieldKind::Seconds`].
+pub fn whole_seconds(text: &str) -> Result<Value, String> {
+    let DurationText(duration) = text.parse::<DurationText>().map_err(|error| error.to_string())?;
+    if duration.subsec_nanos() != 0 {
+        return Err(format!("`{text}` is not whole seconds"));
+    }
+    Ok(i64::try_from(duration.as_secs()).unwrap_or(i64::MAX).into())
+}
+
+/// Converts the value of a field in the API to that of its key.
+pub fn written_value(field: &Field, value: &Value) -> Value {
+    match (&field.kind, value.as_u64()) {
+        (FieldKind::Seconds, Some(seconds)) => DurationText(Duration::from_secs(seconds)).to_string().into(),
+        _ => field.requested(value),
+    }
+}
+
+// Not derived with `flatten`: errors would then have the line of the table instead of that of the key.
+impl<'de> Deserialize<'de> for UpstreamTable {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(TableVisitor)
+    }
+}
+
+struct TableVisitor;
+
+impl<'de> Visitor<'de> for TableVisitor {
+    type Value = UpstreamTable;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a table with `name` and `url`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<UpstreamTable, A::Error> {
+        let mut table = UpstreamTable::default();
+        let mut name = None;
+        let mut url = None;
+        while let Some(key) = map.next_key()? {
+            match key {
+                Key::Own("group") => table.group = map.next_value()?,
+                Key::Own("name") => name = map.next_value()?,
+                Key::Own("url") => url = map.next_value()?,
+                Key::Own("username") => table.username = map.next_value()?,
+                Key::Own("password_file") => table.password_file = map.next_value()?,
+                Key::Own("password_env") => table.password_env = map.next_value()?,
+                Key::Own(_) => table.has_password = map.next_value().map(|IgnoredAny| true)?,
+                Key::Setting(field) => {
+                    if table.settings.insert(field.key().to_owned(), map.next_value_seed(ValueOf(field))?).is_some() {
+                        return Err(A::Error::duplicate_field(field.key()));
+                    }
+                }
+            }
+        }
+        table.name = name.ok_or_else(|| A::Error::missing_field("name"))?;
+        table.url = url.ok_or_else(|| A::Error::missing_field("url"))?;
+        Ok(table)
+    }
+}
+
+enum Key {
+    Own(&'static str),
+    Setting(&'static Field),
+}
+
+impl<'de> Deserialize<'de> for Key {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let key = String::deserialize(deserializer)?;
+        let own = OWN_KEYS.into_iter().find(|own| *own == key).map(Self::Own);
+        own.or_else(|| upstream_settings().find(|field| field.key() == key).map(Self::Setting)).ok_or_else(|| {
+            let keys: Vec<&str> = OWN_KEYS.into_iter().chain(upstream_settings().map(Field::key)).collect();
+            D::Error::custom(format!("unknown field `{key}`, expected one of `{}`", keys.join("`, `")))
+        })
+    }
+}
+
+/// Reads the value of a setting, and checks its type.
+struct ValueOf(&'static Field);
+
+impl<'de> DeserializeSeed<'de> for ValueOf {
+    type Value = toml::Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<toml::Value, D::Error> {
+        let written = toml::Value::deserialize(deserializer)?;
+        let value = api_value(self.0, &written).map_err(D::Error::custom)?;
+        if self.0.name == "rules" {
+            without_unknown_keys::<_, Vec<Rule>>(&value).map_err(D::Error::custom)?;
+        }
+        UpstreamSpec::from_values(Map::from_iter([(self.0.name.clone(), value)])).map_err(D::Error::custom)?;
+        Ok(written)
+    }
+}
+
+impl FromStr for UpstreamTable {
+    type Err = Infallible;
+
+    /// Parses NAME=URL. Any other text is an upstream without a name, which the validation rejects: clap would repeat the
+    /// text, and a URL may contain a password.
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        // `https://host/?a=b`: the name is missing.
+        let (name, url) = text.split_once('=').filter(|(name, _)| !name.contains("://")).unwrap_or(("", text));
+        Ok(Self { name: name.to_owned(), url: url.to_owned(), ..Self::default() })
+    }
+}
+
+/// A file or variable holds no password.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} does not contain a valid password: it must be text of 1 to {max} bytes", max = limits::CREDENTIAL_MAX)]
+pub struct InvalidPassword(String);
+
+/// The password in the content of a file or variable. Editors and `echo` end a text with a line break, which is not part of it.
+pub fn parse_password(content: Vec<u8>, source: String) -> Result<Secret, InvalidPassword> {
+    let text = Secret::new(String::from_utf8(content).unwrap_or_default());
+    let text = text.expose();
+    let text = text.strip_suffix('\n').map_or(text, |text| text.strip_suffix('\r').unwrap_or(text));
+    let is_binary = text.contains(|char: char| char.is_control() && !char.is_ascii_whitespace());
+    let is_valid = (1..=limits::CREDENTIAL_MAX).contains(&text.len()) && !is_binary;
+    is_valid.then(|| Secret::new(text)).ok_or(InvalidPassword(source))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Helm refuses keys that the schema of the chart does not list.
+    #[test]
+    fn the_chart_accepts_every_setting() {
+        let chart = include_str!("../../../deploy/helm/values.schema.json");
+        let (_, upstream) = chart.rsplit_once(r#""upstream": {"#).unwrap();
+        // The chart has no authorities for a single upstream.
+        for key in upstream_settings().map(Field::key).filter(|key| *key != "ca") {
+            assert!(upstream.contains(&format!("\"{key}\":")), "values.schema.json lacks {key}");
+        }
+    }
+}

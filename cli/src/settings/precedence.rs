@@ -1,0 +1,165 @@
+//! The layers of a role's settings: the command line, the environment, the configuration file and the defaults.
+//!
+//! One struct per role describes all of them. Its fields are the flags and variables (by clap) and the keys of the file (by
+//! serde, with the defaults).
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+#[derive(Debug, Clone, clap::Args)]
+struct ConfigurationFile {
+    /// Configuration file (TOML). Flags and environment variables override its keys
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+
+    /// Validate the settings and the files that they name, print them, and exit
+    #[arg(long)]
+    check_config: bool,
+}
+
+/// Options of a role from the command line and the environment. clap has validated their types.
+#[derive(Debug, Clone)]
+pub(crate) struct Overrides<T> {
+    file: ConfigurationFile,
+    matches: ArgMatches,
+    options: PhantomData<T>,
+}
+
+impl<T: Args + DeserializeOwned> Overrides<T> {
+    /// Whether the role should print its settings instead of starting.
+    pub(crate) fn is_check(&self) -> bool {
+        self.file.check_config
+    }
+
+    /// The names of the environment variables that set an option.
+    pub(crate) fn variables(&self) -> Vec<String> {
+        let is_set =
+            |argument: &&Arg| self.matches.value_source(argument.get_id().as_str()) == Some(ValueSource::EnvVariable);
+        let command = Self::augment_args(Command::new("roadstead"));
+        command.get_arguments().filter(is_set).filter_map(variable).map(str::to_owned).collect()
+    }
+
+    /// Reads the configuration file, if one is named, and overrides its keys.
+    pub(crate) fn merge(mut self) -> Result<T, FileError> {
+        let mut options: T = match &self.file.config {
+            Some(path) => read(path)?,
+            None => toml::from_str("").expect("every option has a default"),
+        };
+        // Changes only what a flag or variable sets.
+        options.update_from_arg_matches_mut(&mut self.matches).expect("the matches are those of `T`");
+        Ok(options)
+    }
+}
+
+impl<T: Args> Args for Overrides<T> {
+    fn augment_args(command: Command) -> Command {
+        // For an update, no option is required.
+        let command = T::augment_args_for_update(ConfigurationFile::augment_args(command));
+        command.mut_args(|argument| {
+            // Options below a heading are rarely used.
+            let is_rare = argument.is_hide_short_help_set() || argument.get_help_heading().is_some();
+            let variable = variable(&argument);
+            argument.env(variable).hide_short_help(is_rare)
+        })
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl<T> FromArgMatches for Overrides<T> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let file = ConfigurationFile::from_arg_matches(matches)?;
+        Ok(Self { file, matches: matches.clone(), options: PhantomData })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// The environment variable of an option: `ROADSTEAD_` and the option's key. Lists of tables have none.
+fn variable(argument: &Arg) -> Option<&'static str> {
+    let id = argument.get_id().as_str();
+    let has_one = !matches!(id, "check_config" | "upstreams");
+    // Leaked because the definition lives as long as the process.
+    has_one.then(|| &*format!("ROADSTEAD_{}", id.replace('-', "_").to_uppercase()).leak())
+}
+
+/// Makes empty variables count as unset, and hides the values of all others in the help texts.
+pub(crate) fn without_empty_variables(command: Command) -> Command {
+    let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
+    command
+        .mut_args(|argument| match argument.get_env() {
+            Some(name) if is_empty(name) => argument.env(None::<&'static str>),
+            _ => argument.hide_env_values(true),
+        })
+        .mut_subcommands(without_empty_variables)
+}
+
+/// Writes options as a configuration file, for `--check-config`.
+pub(crate) fn write_options(f: &mut fmt::Formatter<'_>, options: &impl Serialize) -> fmt::Result {
+    writeln!(f, "# The configuration is valid.\n")?;
+    match toml::to_string(options) {
+        Ok(text) => writeln!(f, "{text}"),
+        // A path that is not UTF-8, or a number above 2^63.
+        Err(error) => writeln!(f, "# It cannot be shown as TOML: {error}"),
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FileError {
+    #[error("cannot read the configuration file {}", path.display())]
+    Read { path: PathBuf, source: std::io::Error },
+    /// The content is invalid.
+    #[error("configuration file {}, line {line}: {message}", path.display())]
+    Content {
+        path: PathBuf,
+        /// Line number, from 1.
+        line: usize,
+        /// Never contains the line itself, which may contain a password.
+        message: String,
+    },
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {
+    let text = std::fs::read_to_string(path).map_err(|source| FileError::Read { path: path.to_owned(), source })?;
+    parse(&text).map_err(|(line, message)| FileError::Content { path: path.to_owned(), line, message })
+}
+
+/// Parses the file. An error has the line number and a message.
+fn parse<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
+    toml::from_str(text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        (before.matches('\n').count() + 1, error.message().trim().replace('\n', "; "))
+    })
+}
+
+/// Options as from a command line, without a command, over a configuration file with this text.
+#[cfg(test)]
+pub(crate) fn merged<T: Args + DeserializeOwned>(arguments: &[&str], text: &str) -> Result<T, FileError> {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("roadstead.toml");
+    std::fs::write(&path, text).unwrap();
+    let command = Overrides::<T>::augment_args(Command::new("test").no_binary_name(true));
+    let arguments = ["--config", path.to_str().unwrap()].into_iter().chain(arguments.iter().copied());
+    let matches = command.try_get_matches_from(arguments).unwrap_or_else(|error| panic!("{error}"));
+    Overrides::<T>::from_arg_matches(&matches).unwrap().merge()
+}
+
+#[cfg(test)]
+#[path = "precedence_tests.rs"]
+mod tests;
+
+#[cfg(test)]
+#[path = "file_property_tests.rs"]
+mod properties;

@@ -1,0 +1,44 @@
+//! Copies this program into a directory with the layout of a Terraform file system mirror.
+
+use std::env::consts::{ARCH, OS};
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+use roadstead_cli_common::exit::print;
+use tempfile::NamedTempFile;
+
+use crate::hcl::requirements;
+use crate::{PROGRAM, ProviderError, SOURCE};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) fn run(mirror: Option<PathBuf>) -> Result<(), ProviderError> {
+    let of_user = || env::home_dir().map(|home| home.join(".terraform.d/plugins"));
+    let mirror = mirror.or_else(of_user).ok_or(ProviderError::NoHome)?;
+    let directory = mirror.join(SOURCE).join(VERSION).join(platform());
+    let path = directory.join(format!("{PROGRAM}_v{VERSION}"));
+    copy_program(&directory, &path).map_err(|source| ProviderError::Install { path: path.clone(), source })?;
+    let next = "Add this to your Terraform code, and run `terraform init`:";
+    Ok(print(&format_args!("Installed {}\n\n{next}\n\n{}", path.display(), requirements()))?)
+}
+
+/// A link would not do: Terraform records the hash of each version, and an upgrade of this program would change it.
+fn copy_program(directory: &Path, path: &Path) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    // The previous copy may be running.
+    let copy = NamedTempFile::new_in(directory)?;
+    fs::copy(env::current_exe()?, &copy)?;
+    copy.persist(path)?;
+    Ok(())
+}
+
+/// The operating system and the processor, as Go names them.
+fn platform() -> String {
+    let system = if OS == "macos" { "darwin" } else { OS };
+    let processor = match ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    format!("{system}_{processor}")
+}

@@ -1,0 +1,75 @@
+//! The Terraform provider: this program, when Terraform starts it as `terraform-provider-roadstead`.
+//!
+//! Attributes have the names of the API's fields, so an object of the API is the state of its resource.
+
+#[cfg(test)]
+mod docs;
+pub mod export;
+mod failure;
+mod hcl;
+mod install;
+mod lifecycle;
+mod messages;
+mod plugin_server;
+mod provider;
+mod provider_block;
+mod resources;
+mod schema;
+mod state;
+mod values;
+
+use std::io;
+use std::path::PathBuf;
+
+pub use failure::Failure;
+use roadstead_cli_common::exit::OutputError;
+
+/// Terraform starts a file whose name begins with this.
+pub const PROGRAM: &str = "terraform-provider-roadstead";
+
+/// The `source` in `required_providers`. No registry has this host, so a stranger's provider is never downloaded in its place.
+const SOURCE: &str = "terraform.local/roadstead/roadstead";
+
+pub const LONG_ABOUT: &str = "\
+Install the provider for Terraform and OpenTofu.
+
+The provider is a copy of this program. `roadstead export --format terraform` prints the configuration of a server as code for it.";
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Copy this program to where `terraform init` finds it
+    Install {
+        /// The directory of a file system mirror [default: ~/.terraform.d/plugins]
+        directory: Option<PathBuf>,
+    },
+    /// Answer the Terraform process that started this program
+    #[command(hide = true)]
+    Serve,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ProviderError {
+    #[error("there is no home directory; set HOME, or name a directory")]
+    NoHome,
+    #[error("cannot install the provider as {}", path.display())]
+    Install { path: PathBuf, source: io::Error },
+    #[error("this is the Terraform provider of Roadstead, and only Terraform starts it; run `terraform init`")]
+    NotStartedByTerraform,
+    #[error("cannot listen on a socket in {}; set TMPDIR to a directory with a short path", directory.display())]
+    Socket { directory: PathBuf, source: io::Error },
+    #[error("cannot create a certificate")]
+    Certificate(#[from] rcgen::Error),
+    #[error("cannot set up TLS")]
+    Tls(#[from] rustls::Error),
+    #[error("cannot start the provider")]
+    Process(#[from] io::Error),
+    #[error(transparent)]
+    Unprinted(#[from] OutputError),
+}
+
+pub fn run(command: Command) -> Result<(), ProviderError> {
+    match command {
+        Command::Install { directory } => install::run(directory),
+        Command::Serve => plugin_server::run(),
+    }
+}

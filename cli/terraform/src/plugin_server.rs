@@ -1,0 +1,136 @@
+//! Serves the plugin protocol to the Terraform process that started this one.
+//!
+//! The provider listens on a Unix socket, and prints its path and a new certificate on standard output
+//! (<https://github.com/hashicorp/go-plugin/blob/main/docs/internals.md>). The socket is in a directory that only this user can enter,
+//! so the certificate of the client is not checked.
+
+use std::convert::Infallible;
+use std::env;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::parent_id;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::routing::{MethodRouter, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use prost::Message;
+use roadstead_cli_common::exit::print;
+use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::server::Grpc;
+use tonic_prost::ProstCodec;
+
+use crate::ProviderError;
+use crate::provider::Provider;
+
+/// The variable that Terraform sets for its providers.
+const STARTED_BY_TERRAFORM: &str = "TF_PLUGIN_MAGIC_COOKIE";
+const SOCKET: &str = "socket";
+
+pub(super) fn run() -> Result<(), ProviderError> {
+    env::var_os(STARTED_BY_TERRAFORM).ok_or(ProviderError::NotStartedByTerraform)?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(serve())
+}
+
+async fn serve() -> Result<(), ProviderError> {
+    // Ctrl-C reaches this process too. Terraform waits for the running changes, and records them in its state.
+    let _ignored = signal(SignalKind::interrupt())?;
+    let terraform = parent_id();
+    let (directory, listener) =
+        listen().map_err(|source| ProviderError::Socket { directory: env::temp_dir(), source })?;
+    let (certificate, tls) = tls()?;
+    let stopped = CancellationToken::new();
+    let router = router(&Arc::new(Provider::default()), stopped.clone());
+    let socket = directory.path().join(SOCKET);
+    print(&format_args!("1|6|unix|{}|grpc|{}\n", socket.display(), STANDARD_NO_PAD.encode(certificate)))?;
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => drop(tokio::spawn(connection(accepted?.0, tls.clone(), router.clone()))),
+            () = stopped.cancelled() => return Ok(()),
+            // Terraform may be killed.
+            () = tokio::time::sleep(Duration::from_secs(1)) => if parent_id() != terraform { return Ok(()) },
+        }
+    }
+}
+
+fn listen() -> std::io::Result<(tempfile::TempDir, UnixListener)> {
+    let directory = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
+    let listener = UnixListener::bind(directory.path().join(SOCKET))?;
+    Ok((directory, listener))
+}
+
+fn tls() -> Result<(CertificateDer<'static>, TlsAcceptor), ProviderError> {
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let certificate = generated.cert.der().clone();
+    let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
+    let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.clone()], key.into())?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok((certificate, Arc::new(config).into()))
+}
+
+/// Terraform reports a connection that fails.
+async fn connection(stream: UnixStream, tls: TlsAcceptor, router: Router) {
+    let Ok(stream) = tls.accept(stream).await else { return };
+    let service = TowerToHyperService::new(router);
+    let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
+}
+
+fn router(provider: &Arc<Provider>, stopped: CancellationToken) -> Router {
+    let methods = [
+        ("GetProviderSchema", unary(provider, Provider::schemas)),
+        ("ValidateProviderConfig", unary(provider, Provider::nothing_to_do)),
+        ("ValidateResourceConfig", unary(provider, Provider::validate)),
+        ("ValidateDataResourceConfig", unary(provider, Provider::nothing_to_do)),
+        ("UpgradeResourceState", unary(provider, Provider::upgrade)),
+        ("ConfigureProvider", unary(provider, Provider::configure)),
+        ("ReadResource", unary(provider, Provider::read)),
+        ("PlanResourceChange", unary(provider, Provider::plan)),
+        ("ApplyResourceChange", unary(provider, Provider::apply)),
+        ("ImportResourceState", unary(provider, Provider::import)),
+        ("ReadDataSource", unary(provider, Provider::look_up)),
+        // Changes are short, and one that is cancelled may leave an object that the state does not have.
+        ("StopProvider", unary(provider, Provider::nothing_to_do)),
+    ];
+    let shutdown = unary(provider, move |_, (): ()| {
+        stopped.cancel();
+        async {}
+    });
+    methods
+        .into_iter()
+        .fold(Router::new(), |router, (name, method)| router.route(&format!("/tfplugin6.Provider/{name}"), method))
+        .route("/plugin.GRPCController/Shutdown", shutdown)
+        .fallback(async || Status::unimplemented("").into_http::<axum::body::Body>())
+}
+
+/// A gRPC method with one request and one response.
+fn unary<Q, R, F>(
+    provider: &Arc<Provider>,
+    method: impl Fn(Arc<Provider>, Q) -> F + Clone + Send + Sync + 'static,
+) -> MethodRouter<(), Infallible>
+where
+    Q: Message + Default + 'static,
+    R: Message + 'static,
+    F: Future<Output = R> + Send + 'static,
+{
+    let provider = Arc::clone(provider);
+    let service = tower::service_fn(move |request: tonic::Request<Q>| {
+        let response = method(Arc::clone(&provider), request.into_inner());
+        async { Ok::<_, Status>(tonic::Response::new(response.await)) }
+    });
+    post(move |request: Request| async move { Grpc::new(ProstCodec::<R, Q>::default()).unary(service, request).await })
+}

@@ -1,0 +1,256 @@
+//! Answers the calls of Terraform.
+
+use std::sync::{Arc, OnceLock};
+
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::shown;
+
+use crate::failure::Failure;
+use crate::lifecycle::{Resource, Server, existing};
+use crate::messages::{
+    ApplyResponse, AttributePath, ChangeRequest, ConfigRequest, ConfigureRequest, Diagnostic, Diagnostics,
+    DynamicValue, ImportRequest, ImportResponse, ImportedResource, PlanResponse, ReadRequest, Schemas, StateResponse,
+    UpgradeRequest,
+};
+use crate::provider_block;
+use crate::resources::{self, DATA_SOURCES, RESOURCES};
+use crate::schema::{Schema, select};
+use crate::state::{self, State};
+use crate::values::{Object, Values, encode_state, field, id};
+
+#[derive(Debug, Default)]
+pub(super) struct Provider {
+    /// Empty while the `provider` block depends on a resource that does not exist yet. New resources are planned without it.
+    api: OnceLock<Api>,
+}
+
+impl Provider {
+    pub(super) async fn nothing_to_do(self: Arc<Self>, (): ()) {}
+
+    pub(super) async fn schemas(self: Arc<Self>, (): ()) -> Schemas {
+        let entry = |schema: Schema| (schema.type_name(), schema.message());
+        Schemas {
+            provider: Some(provider_block::schema().message()),
+            resources: RESOURCES.iter().map(|resource| entry(resource.schema())).collect(),
+            data_sources: DATA_SOURCES.iter().map(|source| entry((source.schema)())).collect(),
+        }
+    }
+
+    pub(super) async fn configure(self: Arc<Self>, request: ConfigureRequest) -> Diagnostics {
+        let configured = decode(request.config.as_ref()).and_then(|config| {
+            if config.unknown.is_empty() {
+                let _ = self.api.set(provider_block::connect(&config.known)?);
+            }
+            Ok(())
+        });
+        Diagnostics {
+            diagnostics: configured
+                .err()
+                .map(|failure| provider_block::schema().diagnostic(failure))
+                .into_iter()
+                .collect(),
+        }
+    }
+
+    pub(super) async fn validate(self: Arc<Self>, request: ConfigRequest) -> Diagnostics {
+        let failures =
+            || Ok(resources::find(&request.type_name)?.schema().validate(&decode(request.config.as_ref())?.known));
+        let failures: Vec<Failure> = failures().unwrap_or_else(|failure| vec![failure]);
+        Diagnostics {
+            diagnostics: failures.into_iter().flat_map(|failure| report(&request.type_name, failure)).collect(),
+        }
+    }
+
+    /// Reads a state of any version. Versions differ only by optional attributes.
+    pub(super) async fn upgrade(self: Arc<Self>, request: UpgradeRequest) -> StateResponse {
+        let upgraded = resources::find(&request.type_name).and_then(|resource| {
+            let stored = serde_json::from_slice(&request.raw_state.unwrap_or_default().json);
+            let stored = stored.map_err(|_| Failure::new("the state of the resource is damaged"))?;
+            Ok(Some(State { attributes: select(&resource.schema().attributes, &stored), ..State::default() }))
+        });
+        state_response(&request.type_name, upgraded)
+    }
+
+    pub(super) async fn read(self: Arc<Self>, request: ReadRequest) -> StateResponse {
+        let read = async {
+            let resource = resources::find(&request.type_name)?;
+            let Some(prior) = decode_state(request.state.as_ref(), &request.private)? else { return Ok(None) };
+            self.refresh(resource, prior).await
+        };
+        state_response(&request.type_name, read.await)
+    }
+
+    pub(super) async fn plan(self: Arc<Self>, request: ChangeRequest) -> PlanResponse {
+        let plan = || {
+            let resource = resources::find(&request.type_name)?;
+            let prior = Values::decode(request.prior_state.as_ref())?.map(|prior| prior.known);
+            let config = decode(request.config.as_ref())?;
+            let plan = state::plan(&resource.schema(), prior.as_ref(), &config);
+            resource.check_plan(prior.as_ref(), &plan.values, &config)?;
+            Ok(plan)
+        };
+        match plan() {
+            Ok(plan) => PlanResponse {
+                planned_state: Some(plan.values.encode()),
+                requires_replace: plan.replaced_by.into_iter().map(AttributePath::of).collect(),
+                private: request.private,
+                diagnostics: Vec::new(),
+            },
+            Err(failure) => {
+                PlanResponse { diagnostics: report(&request.type_name, failure), ..PlanResponse::default() }
+            }
+        }
+    }
+
+    pub(super) async fn apply(self: Arc<Self>, request: ChangeRequest) -> ApplyResponse {
+        let mut state = None;
+        let failure = self.change(&request, &mut state).await.err();
+        let (state, private) = encode(state);
+        ApplyResponse {
+            state,
+            private,
+            diagnostics: failure.map(|failure| report(&request.type_name, failure)).unwrap_or_default(),
+        }
+    }
+
+    pub(super) async fn import(self: Arc<Self>, request: ImportRequest) -> ImportResponse {
+        let imported = async {
+            let resource = resources::find(&request.type_name)?;
+            let not_a_number = |_| {
+                Failure::new(format!(
+                    "the ID `{}` is not a number; the `list` commands of `roadstead` show IDs",
+                    shown(&request.id)
+                ))
+            };
+            let id = request.id.parse().map_err(not_a_number)?;
+            let schema = resource.schema();
+            Ok(select(&schema.attributes, &existing(resource, &self.server("import", &schema)?, id).await?))
+        };
+        match imported.await {
+            Ok(state) => {
+                let resource =
+                    ImportedResource { type_name: request.type_name, state: Some(encode_state(Some(state))) };
+                ImportResponse { resources: vec![resource], diagnostics: Vec::new() }
+            }
+            Err(failure) => ImportResponse { resources: Vec::new(), diagnostics: report(&request.type_name, failure) },
+        }
+    }
+
+    /// Finds the one object that has the configured attributes of a data source.
+    pub(super) async fn look_up(self: Arc<Self>, request: ConfigRequest) -> StateResponse {
+        let found = async {
+            let source = resources::find_data_source(&request.type_name)?;
+            let schema = (source.schema)();
+            let mut wanted = decode(request.config.as_ref())?.known;
+            wanted.remove("id");
+            let mut objects = source.resource.list(&self.server("find", &schema)?).await?;
+            objects.retain(|object| wanted.iter().all(|(name, value)| field(object, name) == value));
+            let wanted: Vec<String> = wanted.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+            let subject = format!("{} with {}", schema.noun(), wanted.join(" and "));
+            match objects.as_slice() {
+                [object] => Ok(Some(State { attributes: select(&schema.attributes, object), ..State::default() })),
+                [] => Err(Failure::new(format!("there is no {subject}, or the token has no access to it"))),
+                _ => Err(Failure::new(format!("there is more than one {subject}; rename one, or write its ID"))),
+            }
+        };
+        state_response(&request.type_name, found.await)
+    }
+
+    /// Creates, updates or deletes an object. `state` is what exists afterwards, also after a failure.
+    async fn change(&self, request: &ChangeRequest, state: &mut Option<State>) -> Result<(), Failure> {
+        *state = decode_state(request.prior_state.as_ref(), &request.private)?;
+        let resource = resources::find(&request.type_name)?;
+        let schema = resource.schema();
+        let prior = state.as_ref().map(|prior| prior.attributes.clone());
+        let Some(planned) = Values::decode(request.new_state.as_ref())? else {
+            resource.delete(&self.server("delete", &schema)?, id(&prior.unwrap_or_default(), "id")).await?;
+            *state = None;
+            return Ok(());
+        };
+        let settings = state::settings(&schema, &planned.known, &decode(request.config.as_ref())?.known);
+        self.check_references(&schema, prior.as_ref(), &settings).await?;
+        let changed = match prior {
+            Some(prior) => resource.update(&self.server("change", &schema)?, id(&prior, "id"), &prior, &settings).await,
+            None => {
+                let server = self.server("create", &schema)?;
+                let created = resource.create(&server, &settings).await?;
+                *state = Some(State::default().refreshed(&schema, &created));
+                resource.complete(&server, &created, &settings).await
+            }
+        };
+        match (&changed, state.clone()) {
+            (Ok(actual), before) => *state = Some(before.unwrap_or_default().applied(&schema, &planned.known, actual)),
+            // A change of several steps may have been made in part.
+            (Err(_), Some(before)) if let Ok(Some(now)) = self.refresh(resource, before.clone()).await => {
+                *state = Some(now)
+            }
+            (Err(_), _) => {}
+        }
+        changed.map(drop)
+    }
+
+    /// The API does not say which of several objects is missing, and creates the missing group of a new registry.
+    async fn check_references(
+        &self,
+        schema: &Schema,
+        prior: Option<&Object>,
+        settings: &Object,
+    ) -> Result<(), Failure> {
+        for attribute in &schema.attributes {
+            let references = |object| attribute.value_type.references(field(object, attribute.name));
+            let before = prior.map(references).unwrap_or_default();
+            for (name, id) in references(settings).into_iter().filter(|reference| !before.contains(reference)) {
+                let resource = resources::find(&format!("roadstead_{name}"))?;
+                let server = self.server("read", &resource.schema())?;
+                existing(resource, &server, id).await.map_err(|failure| failure.about(attribute.name))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if the object no longer exists.
+    async fn refresh(&self, resource: &dyn Resource, state: State) -> Result<Option<State>, Failure> {
+        let schema = resource.schema();
+        let actual = resource.read(&self.server("read", &schema)?, id(&state.attributes, "id")).await?;
+        Ok(actual.filter(|actual| state.describes(actual)).map(|actual| state.refreshed(&schema, &actual)))
+    }
+
+    fn server(&self, verb: &str, schema: &Schema) -> Result<Server<'_>, Failure> {
+        let action = format!("{verb} the {}", schema.noun());
+        match self.api.get() {
+            Some(api) => Ok(Server { api, action }),
+            None => Err(Failure::new(format!(
+                "cannot {action}: the provider block has values that are not known yet; apply their resources first, with -target"
+            ))),
+        }
+    }
+}
+
+fn report(type_name: &str, failure: Failure) -> Vec<Diagnostic> {
+    vec![match resources::find(type_name) {
+        Ok(resource) => resource.schema().diagnostic(failure),
+        Err(_) => failure.diagnostic(&[]),
+    }]
+}
+
+fn decode(config: Option<&DynamicValue>) -> Result<Values, Failure> {
+    Values::decode(config).map(Option::unwrap_or_default)
+}
+
+fn decode_state(state: Option<&DynamicValue>, private: &[u8]) -> Result<Option<State>, Failure> {
+    let created_at = String::from_utf8_lossy(private).into_owned();
+    Ok(Values::decode(state)?.map(|values| State { attributes: values.known, created_at }))
+}
+
+/// The state and the private data of a response.
+fn encode(state: Option<State>) -> (Option<DynamicValue>, Vec<u8>) {
+    let private = state.as_ref().map(|state| state.created_at.clone().into_bytes()).unwrap_or_default();
+    (Some(encode_state(state.map(|state| state.attributes))), private)
+}
+
+fn state_response(type_name: &str, state: Result<Option<State>, Failure>) -> StateResponse {
+    match state.map(encode) {
+        Ok((state, private)) => StateResponse { state, private, diagnostics: Vec::new() },
+        Err(failure) => StateResponse { diagnostics: report(type_name, failure), ..StateResponse::default() },
+    }
+}

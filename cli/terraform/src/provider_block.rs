@@ -1,0 +1,60 @@
+//! The `provider` block: which server and token the provider uses.
+
+use std::ffi::OsString;
+
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::connection::{
+    CA_VARIABLE, Connection, ServerAccess, ServerAccessError, TOKEN_VARIABLE, TokenSource,
+};
+use roadstead_https::Certificates;
+
+use crate::failure::Failure;
+use crate::schema::{Attribute, Schema, Type};
+use crate::values::{Object, field};
+
+pub(super) fn schema() -> Schema {
+    Schema {
+        name: "provider",
+        description: "Manages the groups, virtual registries, upstreams and tokens of a Roadstead server.",
+        attributes: vec![
+            Attribute::optional("url", Type::Text, "The URL of the server. Default: `ROADSTEAD_URL`, else `http://127.0.0.1:8080`."),
+            Attribute::optional(
+                "token",
+                Type::Text,
+                "A token with the role admin, or maintainer for the objects of one group. Default: `ROADSTEAD_TOKEN`, else the token of `roadstead login`.",
+            )
+            .sensitive(),
+            Attribute::optional(
+                "ca",
+                Type::Text,
+                "Certificate authorities (PEM) to trust for the server, besides those of the system. Default: the file that `ROADSTEAD_CA` names.",
+            ),
+        ],
+    }
+}
+
+/// Attributes that are left out have the defaults of the command line.
+pub(super) fn connect(config: &Object) -> Result<Api, Failure> {
+    let text = |name| field(config, name).as_str().filter(|text| !text.is_empty());
+    let access = ServerAccess { url: text("url").map(str::to_owned), ..ServerAccess::default() };
+    let variable = |name: &str| match name {
+        TOKEN_VARIABLE if let Some(token) = text("token") => Some(OsString::from(token)),
+        CA_VARIABLE if text("ca").is_some() => None,
+        _ => std::env::var_os(name),
+    };
+    let mut connection = Connection::find(access, variable).map_err(|error| match error {
+        ServerAccessError::NoToken(_) if text("token").is_some() => {
+            Failure::invalid("token", "must be one word of ASCII characters")
+        }
+        ServerAccessError::Url { .. } if text("url").is_some() => Failure::of_command(&error).about("url"),
+        _ => Failure::of_command(&error),
+    })?;
+    if text("token").is_some() {
+        connection.origin = TokenSource::ProviderBlock;
+    }
+    if let Some(pem) = text("ca") {
+        connection.authorities =
+            Some(Certificates::from_pem(pem.as_bytes()).map_err(|error| Failure::invalid("ca", error))?);
+    }
+    Ok(Api::new(connection)?)
+}

@@ -1,0 +1,69 @@
+//! `roadstead_cleanup_policy`.
+
+use async_trait::async_trait;
+use roadstead_api::{GroupName, spec, v1, v4};
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::lifecycle::{Resource, Server, check_absent};
+use crate::schema::{Attribute, Schema, Type};
+use crate::values::{Object, id};
+
+pub(super) struct CleanupPolicy;
+
+fn with_id(mut policy: Object) -> Object {
+    policy.insert("id".to_owned(), id(&policy, "group_id").into());
+    policy
+}
+
+#[async_trait]
+impl Resource for CleanupPolicy {
+    fn schema(&self) -> Schema {
+        let group = Attribute::required("group_id", Type::Id("group"), "The group.").replaces();
+        // The API creates a disabled policy, as its contract requires. A policy that is written down is meant to run.
+        let settings = spec::CLEANUP_POLICY
+            .iter()
+            .map(Attribute::from)
+            .map(|one| if one.name == "enabled" { one.default(true) } else { one });
+        Schema {
+            name: "cleanup_policy",
+            description: "Deletes the cached images of a group that were not used for some days. A group has at most one policy.",
+            attributes: [group].into_iter().chain(settings).chain([Attribute::id("The ID of its group.")]).collect(),
+        }
+    }
+
+    async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
+        let mut policies = Vec::new();
+        for group in server.list(v1::LIST_GROUPS).await? {
+            policies.extend(self.read(server, id(&group, "id")).await?);
+        }
+        Ok(policies)
+    }
+
+    async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
+        Ok(server.get(v4::SHOW_CLEANUP_POLICY.id(GroupName::Id(id))).await?.map(with_id))
+    }
+
+    async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
+        let group = id(settings, "group_id");
+        check_absent(self, server, group).await?;
+        server
+            .send(v4::CREATE_CLEANUP_POLICY.id(GroupName::Id(group)).unchecked_fields(json!(settings)))
+            .await
+            .map(with_id)
+    }
+
+    async fn update(
+        &self,
+        server: &Server<'_>,
+        id: u64,
+        _prior: &Object,
+        settings: &Object,
+    ) -> Result<Object, Failure> {
+        server.send(v4::UPDATE_CLEANUP_POLICY.id(GroupName::Id(id)).unchecked_fields(json!(settings))).await
+    }
+
+    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+        server.delete(v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(id))).await
+    }
+}

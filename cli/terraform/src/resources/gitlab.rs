@@ -1,0 +1,78 @@
+//! `roadstead_gitlab`.
+
+use async_trait::async_trait;
+use roadstead_api::{Role, v1};
+use roadstead_proto::configuration::identity_provider::WebUrl;
+use roadstead_proto::image::pattern::Pattern;
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::lifecycle::{Resource, Server, check_absent};
+use crate::schema::{Attribute, Schema, Type, parses};
+use crate::values::Object;
+
+/// A server has one GitLab instance.
+const ID: u64 = 1;
+
+pub(super) struct GitLab;
+
+fn with_id(mut instance: Object) -> Object {
+    instance.insert("id".to_owned(), ID.into());
+    instance
+}
+
+#[async_trait]
+impl Resource for GitLab {
+    fn schema(&self) -> Schema {
+        let rule = vec![
+            Attribute::required("project", Type::Text, "A pattern of project paths, such as `platform/**`.")
+                .parser(parses::<Pattern>),
+            Attribute::required("group_id", Type::Id("group"), "The group of their jobs."),
+            Attribute::required("role", Type::one_of(Role::ALL, Role::name), "The role of their jobs."),
+        ];
+        Schema {
+            name: "gitlab",
+            description: "The GitLab instance whose job tokens (`CI_JOB_TOKEN`) are accepted. A server has at most one. Needs the role admin.",
+            attributes: vec![
+                Attribute::required("url", Type::Text, "The URL of the instance.").parser(parses::<WebUrl>),
+                Attribute::required(
+                    "rules",
+                    Type::Objects(rule),
+                    "The groups of its projects. The most specific rule decides.",
+                ),
+                Attribute::id("Always 1."),
+            ],
+        }
+    }
+
+    fn is_for_admins(&self) -> bool {
+        true
+    }
+
+    async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
+        Ok(self.read(server, ID).await?.into_iter().collect())
+    }
+
+    async fn read(&self, server: &Server<'_>, _id: u64) -> Result<Option<Object>, Failure> {
+        Ok(server.get(v1::SHOW_GITLAB).await?.map(with_id))
+    }
+
+    async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
+        check_absent(self, server, ID).await?;
+        self.update(server, ID, settings, settings).await
+    }
+
+    async fn update(
+        &self,
+        server: &Server<'_>,
+        _id: u64,
+        _prior: &Object,
+        settings: &Object,
+    ) -> Result<Object, Failure> {
+        server.send(v1::REPLACE_GITLAB.unchecked_fields(json!(settings))).await.map(with_id)
+    }
+
+    async fn delete(&self, server: &Server<'_>, _id: u64) -> Result<(), Failure> {
+        server.delete(v1::DELETE_GITLAB).await
+    }
+}

@@ -1,0 +1,68 @@
+//! `roadstead_group`.
+
+use async_trait::async_trait;
+use roadstead_api::{GroupName, v1};
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::lifecycle::{Resource, Server};
+use crate::schema::{Attribute, Schema, Type};
+use crate::values::{Object, Values};
+
+pub(super) struct Group;
+
+pub(super) fn data_source() -> Schema {
+    Schema {
+        name: "group",
+        description: "Finds a group that exists, such as `default`, or the group of a maintainer's token.",
+        attributes: vec![
+            Attribute::required("path", Type::Text, "The path of the group."),
+            Attribute::id("The ID of the group."),
+        ],
+    }
+}
+
+#[async_trait]
+impl Resource for Group {
+    fn schema(&self) -> Schema {
+        Schema {
+            name: "group",
+            description: "A team, with its own virtual registries, upstreams and tokens. Needs the role admin. A group is only deleted once it is empty.",
+            attributes: vec![
+                Attribute::required(
+                    "path",
+                    Type::Text,
+                    "Its path, such as `team-a` or `platform/ci`. It cannot be changed.",
+                ),
+                Attribute::id("The ID of the group."),
+            ],
+        }
+    }
+
+    async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
+        server.get(v1::SHOW_GROUP.id(GroupName::Id(id))).await
+    }
+
+    /// A replacement would delete all registries, upstreams and tokens of the group.
+    fn check_plan(&self, prior: Option<&Object>, planned: &Values, _config: &Values) -> Result<(), Failure> {
+        match (prior, planned.known.get("path")) {
+            (Some(prior), Some(path)) if prior.get("path") != Some(path) => Err(Failure::invalid(
+                "path",
+                "cannot be changed; add a second group, and remove this one once it is unused",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
+        server.list(v1::LIST_GROUPS).await
+    }
+
+    async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
+        server.send(v1::CREATE_GROUP.unchecked_fields(json!(settings))).await
+    }
+
+    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+        server.delete(v1::DELETE_GROUP.id(GroupName::Id(id))).await
+    }
+}

@@ -1,0 +1,52 @@
+//! The resources and data sources, one file for each.
+
+mod admin_collection;
+mod claim_rule;
+mod cleanup_policy;
+mod gitlab;
+mod group;
+mod identity_provider;
+mod registry;
+mod token;
+mod upstream;
+mod warm_up;
+
+use crate::failure::Failure;
+use crate::lifecycle::Resource;
+use crate::schema::Schema;
+
+/// Each resource comes after those that it refers to.
+pub(super) const RESOURCES: [&dyn Resource; 9] = [
+    &group::Group,
+    &upstream::Upstream,
+    &registry::Registry,
+    &warm_up::WarmUp,
+    &cleanup_policy::CleanupPolicy,
+    &token::Token,
+    &identity_provider::RESOURCE,
+    &claim_rule::RESOURCE,
+    &gitlab::GitLab,
+];
+
+/// Finds an object of a resource by the required attributes of its schema.
+pub(super) struct DataSource {
+    pub(super) resource: &'static dyn Resource,
+    pub(super) schema: fn() -> Schema,
+}
+
+pub(super) const DATA_SOURCES: [DataSource; 2] = [
+    DataSource { resource: &group::Group, schema: group::data_source },
+    DataSource { resource: &upstream::Upstream, schema: upstream::data_source },
+];
+
+pub(super) fn find(type_name: &str) -> Result<&'static dyn Resource, Failure> {
+    RESOURCES.into_iter().find(|resource| resource.schema().type_name() == type_name).ok_or_else(|| unknown(type_name))
+}
+
+pub(super) fn find_data_source(type_name: &str) -> Result<DataSource, Failure> {
+    DATA_SOURCES.into_iter().find(|source| (source.schema)().type_name() == type_name).ok_or_else(|| unknown(type_name))
+}
+
+fn unknown(type_name: &str) -> Failure {
+    Failure::new(format!("this version of the provider has no {type_name}"))
+}

@@ -1,0 +1,110 @@
+//! `roadstead_registry`, with its links.
+
+use async_trait::async_trait;
+use roadstead_api::{GroupName, UpstreamOrder, spec, v1, v4};
+use serde_json::{Value, json};
+
+use crate::failure::Failure;
+use crate::lifecycle::{Resource, Server, existing};
+use crate::schema::{Attribute, Schema, Type};
+use crate::values::{Object, field, id};
+
+pub(super) struct Registry;
+
+fn with_upstream_ids(mut registry: Object) -> Object {
+    let links = field(&registry, "registry_upstreams").as_array().into_iter().flatten();
+    let ids = links.map(|link| link["upstream_id"].clone()).collect();
+    registry.insert("upstream_ids".to_owned(), ids);
+    registry
+}
+
+fn distinct(ids: &Value) -> Result<Value, String> {
+    let ids = ids.as_array().map(Vec::as_slice).unwrap_or_default();
+    match (1..).zip(ids).find(|(count, id)| ids[*count..].contains(id)) {
+        Some((_, id)) => Err(format!("has upstream {id} twice")),
+        None => Ok(ids.into()),
+    }
+}
+
+fn names(settings: &Object) -> Value {
+    json!({ "name": settings["name"], "description": settings["description"].as_str().unwrap_or_default() })
+}
+
+#[async_trait]
+impl Resource for Registry {
+    fn schema(&self) -> Schema {
+        Schema {
+            name: "registry",
+            description: "A virtual registry: one address for several upstreams, which are asked in order. Its upstreams stay when it is deleted.",
+            attributes: vec![
+                Attribute::required("group_id", Type::Id("group"), "The group it belongs to.").replaces(),
+                Attribute::of(&spec::REGISTRY, "name"),
+                Attribute::of(&spec::REGISTRY, "description"),
+                Attribute::of(&spec::REGISTRY, "anonymous_pull"),
+                Attribute::of(&spec::REGISTRY, "open_shared_upstreams"),
+                Attribute::required(
+                    "upstream_ids",
+                    Type::list_of(Type::Id("upstream")),
+                    "All its upstreams, in lookup order. Only an admin can add one of another group.",
+                )
+                .parser(distinct),
+                Attribute::computed(
+                    "pull_prefix",
+                    Type::Text,
+                    "The path between the host and the repository in the name of an image. It contains the ID.",
+                ),
+                Attribute::id("The ID of the registry."),
+            ],
+        }
+    }
+
+    async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
+        Ok(server.list(v1::LIST_REGISTRIES.unfiltered()).await?.into_iter().map(with_upstream_ids).collect())
+    }
+
+    async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
+        Ok(server.get(v1::SHOW_REGISTRY.id(id)).await?.map(with_upstream_ids))
+    }
+
+    async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
+        let group = GroupName::Id(id(settings, "group_id"));
+        server.send(v4::CREATE_REGISTRY.id(group).unchecked_fields(names(settings))).await
+    }
+
+    /// Anonymous pulls are closed before the upstreams change, and opened afterwards.
+    async fn complete(&self, server: &Server<'_>, created: &Object, settings: &Object) -> Result<Object, Failure> {
+        let id = id(created, "id");
+        let mut registry = existing(self, server, id).await?;
+        let access = json!({ "anonymous_pull": settings["anonymous_pull"], "open_shared_upstreams": settings["open_shared_upstreams"] });
+        let access = v1::UPDATE_REGISTRY.id(id).unchecked_fields(access);
+        let access_changes = *field(&registry, "anonymous_pull") != settings["anonymous_pull"];
+        if access_changes && settings["anonymous_pull"] == false {
+            registry = server.send(access.clone()).await.map(with_upstream_ids)?;
+        }
+        if *field(&registry, "upstream_ids") != settings["upstream_ids"] {
+            let order = json!({ "upstream_ids": settings["upstream_ids"], "open_shared_upstreams": settings["open_shared_upstreams"] });
+            let replaced = server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).unchecked_fields(order)).await;
+            registry = replaced.map_err(|failure| failure.about("upstream_ids"))?;
+        }
+        if access_changes && settings["anonymous_pull"] == true {
+            registry = server.send(access.clone()).await?;
+        }
+        Ok(registry)
+    }
+
+    async fn update(&self, server: &Server<'_>, id: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
+        if names(prior) != names(settings) {
+            server.send(v4::UPDATE_REGISTRY.id(id).unchecked_fields(names(settings))).await?;
+        }
+        self.complete(server, prior, settings).await
+    }
+
+    /// The API would delete the upstreams that only this registry uses. They are resources of their own.
+    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+        if self.read(server, id).await?.is_some() {
+            let none = UpstreamOrder { upstream_ids: Vec::new(), open_shared_upstreams: None };
+            server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).fields(&none)).await?;
+        }
+        server.delete(v4::DELETE_REGISTRY.id(id)).await
+    }
+}

@@ -1,0 +1,87 @@
+//! `roadstead_token`.
+
+use async_trait::async_trait;
+use roadstead_api::{Role, Time, TokenSpec, spec, v1};
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::lifecycle::{Resource, Server};
+use crate::schema::{Attribute, Schema, Type};
+use crate::values::{Object, Values, field};
+
+pub(super) struct Token;
+
+#[async_trait]
+impl Resource for Token {
+    fn schema(&self) -> Schema {
+        Schema {
+            name: "token",
+            description: "A token for pulls and for the API. Needs the role admin. Set `token_wo` to keep its value out of the state. Without it, the server generates a value, and the state contains it.",
+            attributes: vec![
+                Attribute::required("group_id", Type::Id("group"), "The group that it has access to.").replaces(),
+                Attribute::of(&spec::TOKEN, "name").replaces(),
+Attribute::of(&spec::TOKEN, "role").default(Role::Reader.name()).replaces(),
+Attribute::of(&spec::TOKEN, "expires_at").replaces(),
+                Attribute::write_only(
+                    "token_wo",
+                    "Its value: `rst_` and 32 to 128 random letters and digits. It is only sent when the token is created.",
+                ).parser(|token| TokenSpec::check_value(token.as_str().unwrap_or_default()).map(|()| token.clone())),
+                Attribute::optional(
+                    "token_wo_version",
+                    Type::Number,
+                    "Change this number to revoke the token and create another.",
+                )
+                .replaces(),
+                Attribute::computed(
+                    "token",
+                    Type::Text,
+                    "The value that the server has generated. Null with `token_wo`, and after an import.",
+                )
+                .sensitive(),
+                Attribute::id("The ID of the token."),
+            ],
+        }
+    }
+
+    fn is_for_admins(&self) -> bool {
+        true
+    }
+
+    async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
+        server.get(v1::SHOW_TOKEN.id(id)).await
+    }
+
+    /// Terraform revokes a replaced token before the server would refuse the new one.
+    fn check_plan(&self, prior: Option<&Object>, planned: &Values, _config: &Values) -> Result<(), Failure> {
+        let expires_at = field(&planned.known, "expires_at").as_str().and_then(Time::parse);
+        let has_expired = expires_at.is_some_and(|at| at <= SystemClock.now());
+        if prior.is_none() && has_expired {
+            return Err(Failure::invalid("expires_at", "must be in the future"));
+        }
+        Ok(())
+    }
+
+    async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
+        server.list(v1::LIST_TOKENS.unfiltered()).await
+    }
+
+    async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
+        let fields = json!({
+            "group_id": settings["group_id"],
+            "name": settings["name"],
+            "role": settings["role"],
+            "expires_at": settings["expires_at"],
+            "token": settings["token_wo"],
+        });
+        let mut created = server.send(v1::CREATE_TOKEN.unchecked_fields(fields)).await?;
+        if !settings["token_wo"].is_null() {
+            created.remove("token");
+        }
+        Ok(created)
+    }
+
+    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+        server.delete(v1::REVOKE_TOKEN.id(id)).await
+    }
+}

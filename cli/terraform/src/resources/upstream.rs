@@ -1,0 +1,133 @@
+//! `roadstead_upstream`, with its rules.
+
+use async_trait::async_trait;
+use roadstead_api::{spec, v1, v4};
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::lifecycle::{Resource, Server};
+use crate::schema::{Attribute, Schema, Type};
+use crate::values::{Object, Values, field};
+
+/// A change of one of these attributes sends the password.
+const BOUND_TO_PASSWORD: [&str; 4] = ["url", "token_host", "username", "password_wo_version"];
+
+pub(super) struct Upstream;
+
+pub(super) fn data_source() -> Schema {
+    Schema {
+        name: "upstream",
+        description: "Finds an upstream that exists, such as one that another group shares.",
+        attributes: vec![
+            Attribute::required("group_id", Type::Id("group"), "The group it belongs to."),
+            Attribute::required("name", Type::Text, "Its name."),
+            Attribute::id("The ID of the upstream."),
+        ],
+    }
+}
+
+fn attributes() -> Vec<Attribute> {
+    let mut attributes =
+        vec![Attribute::required("group_id", Type::Id("group"), "The group it belongs to.").replaces()];
+    attributes.extend(["name", "url", "username"].map(|name| Attribute::of(&spec::UPSTREAM, name)));
+    attributes.extend([
+        Attribute::write_only(
+            "password_wo",
+            "The password of `username`. It is sent for a new upstream, and when `url`, `token_host`, `username` or \
+             `password_wo_version` changes.",
+        ),
+        Attribute::optional("password_wo_version", Type::Number, "Change this number to send a new password."),
+    ]);
+    attributes.extend(spec::upstream_settings().map(Attribute::from));
+    attributes.push(Attribute::id("The ID of the upstream."));
+    attributes
+}
+
+fn has_username(settings: &Object) -> bool {
+    field(settings, "username").as_str().is_some_and(|username| !username.is_empty())
+}
+
+/// The server removes the stored password with a new address, and never returns it for a comparison.
+fn sends_password(prior: Option<&Object>, settings: &Object) -> bool {
+    let is_unchanged = |prior| BOUND_TO_PASSWORD.iter().all(|name| field(prior, name) == field(settings, name));
+    has_username(settings) && !prior.is_some_and(is_unchanged)
+}
+
+/// The fields of a request. The API keeps a field that is null, and clears one that is empty.
+fn fields(prior: Option<&Object>, settings: &Object) -> Object {
+    let mut fields = settings.clone();
+    let password = fields.remove("password_wo").unwrap_or_default();
+    fields.remove("password_wo_version");
+    for setting in spec::upstream_settings() {
+        fields.insert(setting.name.clone(), setting.requested(field(settings, &setting.name)));
+    }
+    if sends_password(prior, settings) {
+        fields.insert("password".to_owned(), password);
+    } else if has_username(settings) {
+        // If one of them was changed by hand after the plan, sending it would remove the password or give it to another user.
+        fields.remove("url");
+        fields.remove("token_host");
+        fields.remove("username");
+    } else {
+        fields.extend(["username", "password"].map(|name| (name.to_owned(), "".into())));
+    }
+    fields
+}
+
+#[async_trait]
+impl Resource for Upstream {
+    fn schema(&self) -> Schema {
+        Schema {
+            name: "upstream",
+            description: "A registry that images are fetched from, with its credentials and rules. Virtual registries use it by their `upstream_ids`. Its cache is deleted with it.",
+            attributes: attributes(),
+        }
+    }
+
+    async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
+        server.get(v1::SHOW_UPSTREAM.id(id)).await
+    }
+
+    fn check_plan(&self, prior: Option<&Object>, planned: &Values, config: &Values) -> Result<(), Failure> {
+        // Terraform plans again when the values are known.
+        if BOUND_TO_PASSWORD.iter().any(|name| planned.unknown.contains_key(*name)) {
+            return Ok(());
+        }
+        if config.has("password_wo") && !has_username(&planned.known) {
+            return Err(Failure::invalid("password_wo", "needs a username"));
+        }
+        if !config.has("password_wo") && sends_password(prior, &planned.known) {
+            let reason = "is missing: it is sent for a new upstream, and when url, token_host, username or password_wo_version changes";
+            return Err(Failure::invalid("password_wo", reason));
+        }
+        Ok(())
+    }
+
+    async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
+        server.list(v1::LIST_UPSTREAMS.unfiltered()).await
+    }
+
+    async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
+        server.send(v1::CREATE_UNLINKED_UPSTREAM.unchecked_fields(fields(None, settings).into())).await
+    }
+
+    async fn update(&self, server: &Server<'_>, id: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
+        let mut fields = fields(Some(prior), settings);
+        fields.remove("group_id");
+        server.send(v1::UPDATE_UPSTREAM.id(id).unchecked_fields(fields.into())).await
+    }
+
+    /// Terraform deletes an upstream before it changes the registries that used it, and that change may fail.
+    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+        let upstream = self.read(server, id).await?.unwrap_or_default();
+        let registry = &field(&upstream, "registry_upstreams")[0]["registry_id"];
+        if !registry.is_null() && *field(&upstream, "owns") != json!([]) {
+            return Err(Failure::new(format!(
+                "cannot {}: registry {registry} still uses it, and would ask other upstreams for the images that it owns; remove it \
+                 from upstream_ids first, in an apply of its own",
+                server.action
+            )));
+        }
+        server.delete(v4::DELETE_UPSTREAM.id(id)).await
+    }
+}

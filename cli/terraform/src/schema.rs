@@ -1,0 +1,304 @@
+//! The attributes of a resource, their types, and which values are invalid.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use roadstead_api::spec::{Field, FieldKind};
+use serde_json::{Value, json};
+
+use crate::failure::Failure;
+use crate::messages::{self, LIST, MARKDOWN};
+use crate::values::{Object, field};
+
+#[derive(Debug, Clone)]
+pub(super) struct Schema {
+    /// Without `roadstead_`.
+    pub(super) name: &'static str,
+    /// Markdown. The first sentence is the summary.
+    pub(super) description: &'static str,
+    pub(super) attributes: Vec<Attribute>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Attribute {
+    pub(super) name: &'static str,
+    pub(super) value_type: Type,
+    pub(super) source: Source,
+    pub(super) is_sensitive: bool,
+    /// Whether a change needs a new object.
+    pub(super) replaces: bool,
+    description: &'static str,
+    /// Without one, `field` validates the value.
+    parser: Option<Parser>,
+    field: Option<&'static Field>,
+}
+
+/// Returns a value that is not null as the server stores it, or why the server would refuse it.
+pub(super) type Parser = fn(&Value) -> Result<Value, String>;
+
+#[derive(Debug, Clone)]
+pub(super) enum Type {
+    Bool,
+    /// A whole number from 0.
+    Number,
+    /// The ID of an object of the named resource.
+    Id(&'static str),
+    Text,
+    OneOf(Vec<&'static str>),
+    List(Box<Type>),
+    /// Texts by name.
+    Map,
+    /// A list of objects with these attributes.
+    Objects(Vec<Attribute>),
+}
+
+/// Where the value of an attribute comes from.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Source {
+    Required,
+    /// With its default. A value that is left out is reset, so that a change by hand shows as drift.
+    Optional(Value),
+    /// Optional, and neither in plans nor in the state.
+    WriteOnly,
+    /// From the server.
+    Computed,
+}
+
+impl Schema {
+    pub(super) fn type_name(&self) -> String {
+        format!("roadstead_{}", self.name)
+    }
+
+    /// For messages, such as `claim rule`.
+    pub(super) fn noun(&self) -> String {
+        self.name.replace('_', " ")
+    }
+
+    pub(super) fn diagnostic(&self, failure: Failure) -> messages::Diagnostic {
+        failure.diagnostic(&self.attributes.iter().map(|attribute| attribute.name).collect::<Vec<_>>())
+    }
+
+    pub(super) fn validate(&self, config: &Object) -> Vec<Failure> {
+        let failure = |attribute: &Attribute| {
+            let reason = attribute.validate(field(config, attribute.name)).err()?;
+            Some(Failure::invalid(attribute.name, reason))
+        };
+        self.attributes.iter().filter_map(failure).collect()
+    }
+
+    pub(super) fn message(&self) -> messages::Schema {
+        let attributes = self.attributes.iter().map(Attribute::message).collect();
+        let block =
+            messages::Block { attributes, description: self.description.to_owned(), description_kind: MARKDOWN };
+        messages::Schema { block: Some(block) }
+    }
+}
+
+/// Exactly these attributes of an object. Terraform accepts neither more nor fewer.
+pub(super) fn select(attributes: &[Attribute], object: &Object) -> Object {
+    let pair =
+        |attribute: &Attribute| (attribute.name.to_owned(), attribute.value_type.select(field(object, attribute.name)));
+    attributes.iter().map(pair).collect()
+}
+
+/// The parser of a text that the server stores as it is written.
+pub(super) fn parses<T: FromStr<Err: Display>>(value: &Value) -> Result<Value, String> {
+    parse::<T>(value).map(|_| value.clone())
+}
+
+fn parse<T: FromStr<Err: Display>>(value: &Value) -> Result<T, String> {
+    value.as_str().unwrap_or_default().parse().map_err(|error: T::Err| error.to_string())
+}
+
+impl From<&'static Field> for Attribute {
+    fn from(field: &'static Field) -> Self {
+        let value_type = match &field.kind {
+            FieldKind::Bool => Type::Bool,
+            FieldKind::Number | FieldKind::Seconds => Type::Number,
+            FieldKind::Text => Type::Text,
+            FieldKind::OneOf(names) => Type::OneOf(names.iter().map(String::as_str).collect()),
+            FieldKind::Texts => Type::list_of(Type::Text),
+            FieldKind::Objects(fields) => Type::Objects(fields.iter().map(Self::from).collect()),
+        };
+        let source = if field.is_required { Source::Required } else { Source::Optional(field.default.clone()) };
+        Self { field: Some(field), ..Self::new(&field.name, value_type, source, &field.description) }
+    }
+}
+
+impl Attribute {
+    fn new(name: &'static str, value_type: Type, source: Source, description: &'static str) -> Self {
+        Self { name, value_type, source, is_sensitive: false, replaces: false, description, parser: None, field: None }
+    }
+
+    /// The attribute for the field with this name in a specification.
+    pub(super) fn of(spec: &'static [Field], name: &str) -> Self {
+        Self::from(spec.iter().find(|field| field.name == name).expect("the specification has this field"))
+    }
+
+    pub(super) fn required(name: &'static str, value_type: Type, description: &'static str) -> Self {
+        Self::new(name, value_type, Source::Required, description)
+    }
+
+    pub(super) fn optional(name: &'static str, value_type: Type, description: &'static str) -> Self {
+        Self::new(name, value_type, Source::Optional(Value::Null), description)
+    }
+
+    pub(super) fn write_only(name: &'static str, description: &'static str) -> Self {
+        Self::new(name, Type::Text, Source::WriteOnly, description).sensitive()
+    }
+
+    pub(super) fn computed(name: &'static str, value_type: Type, description: &'static str) -> Self {
+        Self::new(name, value_type, Source::Computed, description)
+    }
+
+    pub(super) fn id(description: &'static str) -> Self {
+        Self::computed("id", Type::Number, description)
+    }
+
+    pub(super) fn default(self, value: impl Into<Value>) -> Self {
+        Self { source: Source::Optional(value.into()), ..self }
+    }
+
+    pub(super) fn sensitive(self) -> Self {
+        Self { is_sensitive: true, ..self }
+    }
+
+    pub(super) fn replaces(self) -> Self {
+        Self { replaces: true, ..self }
+    }
+
+    pub(super) fn parser(self, parser: Parser) -> Self {
+        Self { parser: Some(parser), ..self }
+    }
+
+    fn stored(&self, value: &Value) -> Result<Value, String> {
+        match (self.parser, self.field) {
+            (Some(parser), _) => parser(value),
+            (None, Some(field)) => field.stored(value),
+            (None, None) => Ok(value.clone()),
+        }
+    }
+
+    /// Whether the server stores both values alike, such as `2030-01-01` and `2030-01-01T00:00:00Z`.
+    pub(super) fn is_same(&self, one: &Value, other: &Value) -> bool {
+        let stored = |value: &Value| if value.is_null() { Some(Value::Null) } else { self.stored(value).ok() };
+        one == other || stored(one).is_some_and(|one| Some(one) == stored(other))
+    }
+
+    pub(super) fn default_value(&self) -> &Value {
+        if let Source::Optional(default) = &self.source { default } else { &Value::Null }
+    }
+
+    /// The description, with the permitted values and the default.
+    pub(super) fn full_description(&self) -> String {
+        let mut sentences = vec![self.description.to_owned()];
+        if let Type::OneOf(names) = &self.value_type {
+            sentences.push(format!("One of `{}`.", names.join("`, `")));
+        }
+        if !self.default_value().is_null() {
+            sentences.push(format!("Default: `{}`.", self.default_value()));
+        }
+        if self.replaces {
+            sentences.push("A change replaces the resource.".to_owned());
+        }
+        sentences.join(" ")
+    }
+
+    fn validate(&self, value: &Value) -> Result<(), String> {
+        if value.is_null() {
+            return Ok(());
+        }
+        self.value_type.validate(value)?;
+        self.stored(value).map(drop)
+    }
+
+    fn message(&self) -> messages::Attribute {
+        let nested_type = match &self.value_type {
+            Type::Objects(attributes) => {
+                Some(messages::NestedType { attributes: attributes.iter().map(Self::message).collect(), nesting: LIST })
+            }
+            _ => None,
+        };
+        messages::Attribute {
+            name: self.name.to_owned(),
+            value_type: self.value_type.constraint().map(|json| json.to_string().into_bytes()).unwrap_or_default(),
+            nested_type,
+            description: self.full_description(),
+            description_kind: MARKDOWN,
+            required: self.source == Source::Required,
+            optional: matches!(self.source, Source::Optional(_) | Source::WriteOnly),
+            // Only a computed attribute may get a value that the configuration does not have.
+            computed: self.source == Source::Computed || !self.default_value().is_null(),
+            sensitive: self.is_sensitive,
+            write_only: self.source == Source::WriteOnly,
+        }
+    }
+}
+
+impl Type {
+    pub(super) fn list_of(item: Self) -> Self {
+        Self::List(Box::new(item))
+    }
+
+    pub(super) fn one_of<T: Copy>(values: &[T], name: fn(T) -> &'static str) -> Self {
+        Self::OneOf(values.iter().copied().map(name).collect())
+    }
+
+    /// Removes the fields of nested objects that a later version of the API may add.
+    pub(super) fn select(&self, value: &Value) -> Value {
+        match (self, value) {
+            (Self::Objects(attributes), Value::Array(items)) => {
+                items.iter().filter_map(Value::as_object).map(|item| select(attributes, item)).collect()
+            }
+            _ => value.clone(),
+        }
+    }
+
+    /// The resource and the ID of each object that the value refers to.
+    pub(super) fn references(&self, value: &Value) -> Vec<(&'static str, u64)> {
+        let items = value.as_array().into_iter().flatten();
+        match self {
+            Self::Id(resource) => value.as_u64().map(|id| (*resource, id)).into_iter().collect(),
+            Self::List(item_type) => items.flat_map(|item| item_type.references(item)).collect(),
+            Self::Objects(attributes) => items
+                .flat_map(|item| attributes.iter().flat_map(|one| one.value_type.references(&item[one.name])))
+                .collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Terraform has checked the rest of the type.
+    fn validate(&self, value: &Value) -> Result<(), String> {
+        let mut items = value.as_array().into_iter().flatten();
+        match self {
+            _ if value.is_null() => Err("must not contain null".to_owned()),
+            Self::Number | Self::Id(_) if !value.is_u64() => Err("must be a whole number, and not negative".to_owned()),
+            Self::OneOf(names) if !names.iter().any(|name| value == name) => {
+                Err(format!("must be one of `{}`", names.join("`, `")))
+            }
+            Self::List(item_type) => items.try_for_each(|item| item_type.validate(item)),
+            Self::Map => value.as_object().into_iter().flatten().try_for_each(|(_, text)| Self::Text.validate(text)),
+            Self::Objects(attributes) => (1..).zip(items).try_for_each(|(number, item)| {
+                if item.is_null() {
+                    return self.validate(item);
+                }
+                attributes.iter().try_for_each(|one| {
+                    one.validate(&item[one.name]).map_err(|reason| format!("item {number}: {} {reason}", one.name))
+                })
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The type as Terraform writes it. `None` for nested attributes.
+    fn constraint(&self) -> Option<Value> {
+        Some(match self {
+            Self::Bool => json!("bool"),
+            Self::Number | Self::Id(_) => json!("number"),
+            Self::Text | Self::OneOf(_) => json!("string"),
+            Self::List(item) => json!(["list", item.constraint()?]),
+            Self::Map => json!(["map", "string"]),
+            Self::Objects(_) => return None,
+        })
+    }
+}

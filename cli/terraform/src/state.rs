@@ -1,0 +1,161 @@
+//! The planned state of a resource, its state after a change, and drift (pure).
+
+use serde_json::Value;
+
+use crate::schema::{Attribute, Schema, Source, select};
+use crate::values::{Object, Values, field};
+
+/// What Terraform records of a resource.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct State {
+    pub(super) attributes: Object,
+    /// When the object was created; empty if that is not known. Terraform stores it as private data. Another server, or one that was
+    /// set up again, has other objects with the same IDs.
+    pub(super) created_at: String,
+}
+
+pub(super) struct Plan {
+    pub(super) values: Values,
+    /// The changed attributes that need a new object.
+    pub(super) replaced_by: Vec<&'static str>,
+}
+
+pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> Plan {
+    let mut values = Values::default();
+    for attribute in &schema.attributes {
+        let name = attribute.name;
+        let known = match (&attribute.source, prior) {
+            (Source::WriteOnly, _) => &Value::Null,
+            (Source::Computed, Some(prior)) => field(prior, name),
+            (Source::Computed, None) => {
+                values.insert_unknown(name);
+                continue;
+            }
+            _ if let Some(unknown) = config.unknown.get(name) => {
+                values.unknown.insert(name.to_owned(), unknown.clone());
+                continue;
+            }
+            // Terraform accepts the prior value in place of a configured one, but not of null.
+            (_, Some(prior)) if config.has(name) && keeps(attribute, prior, &config.known) => field(prior, name),
+            _ => configured(attribute, &config.known),
+        };
+        values.known.insert(name.to_owned(), known.clone());
+    }
+    let changes = |name: &&str| prior.is_some_and(|prior| values.known.get(*name) != Some(field(prior, name)));
+    let replacing = schema.attributes.iter().filter(|attribute| attribute.replaces).map(|attribute| attribute.name);
+    Plan { replaced_by: replacing.filter(changes).collect(), values }
+}
+
+fn keeps(attribute: &Attribute, prior: &Object, config: &Object) -> bool {
+    let prior = field(prior, attribute.name);
+    !prior.is_null() && attribute.is_same(prior, field(config, attribute.name))
+}
+
+/// The attributes that are sent to the server. Only write-only values come from the configuration: it also has the values that
+/// `ignore_changes` has kept out of the plan.
+pub(super) fn settings(schema: &Schema, planned: &Object, config: &Object) -> Object {
+    let setting = |attribute: &Attribute| {
+        let values = match attribute.source {
+            Source::Computed => return None,
+            Source::WriteOnly => config,
+            Source::Required | Source::Optional(_) => planned,
+        };
+        Some((attribute.name.to_owned(), field(values, attribute.name).clone()))
+    };
+    schema.attributes.iter().filter_map(setting).collect()
+}
+
+fn configured<'a>(attribute: &'a Attribute, config: &'a Object) -> &'a Value {
+    Some(field(config, attribute.name)).filter(|value| !value.is_null()).unwrap_or(attribute.default_value())
+}
+
+impl State {
+    /// The state after the server has answered a change with `actual`. Terraform requires it to equal the plan.
+    pub(super) fn applied(self, schema: &Schema, planned: &Object, actual: &Object) -> Self {
+        let mut attributes = select(&schema.attributes, planned);
+        let computed = reported(schema, actual).filter(|(attribute, _)| attribute.source == Source::Computed);
+        attributes.extend(computed.map(|(attribute, value)| (attribute.name.to_owned(), value)));
+        Self { attributes, ..self }
+    }
+
+    /// Whether `actual` is the object that the state describes.
+    pub(super) fn describes(&self, actual: &Object) -> bool {
+        self.created_at.is_empty() || *field(actual, "created_at") == *self.created_at
+    }
+
+    /// The state after the object was read as `actual`. Attributes that the server does not report stay, and so do other spellings
+    /// of the same value.
+    pub(super) fn refreshed(self, schema: &Schema, actual: &Object) -> Self {
+        let mut attributes = select(&schema.attributes, &self.attributes);
+        for (attribute, value) in reported(schema, actual) {
+            if !attribute.is_same(field(&attributes, attribute.name), &value) {
+                attributes.insert(attribute.name.to_owned(), value);
+            }
+        }
+        Self { attributes, created_at: field(actual, "created_at").as_str().unwrap_or_default().to_owned() }
+    }
+}
+
+/// The attributes that an object of the API has, with their values.
+fn reported<'a>(schema: &'a Schema, actual: &'a Object) -> impl Iterator<Item = (&'a Attribute, Value)> {
+    schema.attributes.iter().filter_map(|one| Some((one, one.value_type.select(actual.get(one.name)?))))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::schema::Type;
+
+    fn schema() -> Schema {
+        let attributes = vec![
+            Attribute::id(""),
+            Attribute::required("group_id", Type::Number, "").replaces(),
+            Attribute::optional("text", Type::Text, "")
+                .parser(|text| Ok(text.as_str().filter(|text| !text.is_empty()).map(str::to_lowercase).into())),
+            Attribute::optional("days", Type::Number, "").default(7),
+            Attribute::write_only("secret", ""),
+        ];
+        Schema { name: "thing", description: "", attributes }
+    }
+
+    fn object(value: Value) -> Object {
+        serde_json::from_value(value).unwrap()
+    }
+
+    #[test]
+    fn a_plan_has_defaults_and_no_write_only_value() {
+        let prior = object(json!({ "id": 3, "group_id": 1, "text": "a", "days": 9, "secret": null }));
+        let config = Values { known: object(json!({ "group_id": 1, "secret": "hunter2" })), ..Values::default() };
+        let plan = plan(&schema(), Some(&prior), &config);
+        assert_eq!(
+            plan.values.known,
+            object(json!({ "id": 3, "group_id": 1, "text": null, "days": 7, "secret": null }))
+        );
+        assert!(plan.replaced_by.is_empty());
+    }
+
+    #[test]
+    fn an_unknown_value_replaces_an_object_that_cannot_change_it() {
+        let mut config = Values::default();
+        config.insert_unknown("group_id");
+        assert_eq!(plan(&schema(), Some(&object(json!({ "group_id": 1 }))), &config).replaced_by, ["group_id"]);
+        assert!(plan(&schema(), None, &config).replaced_by.is_empty());
+    }
+
+    #[test]
+    fn another_spelling_is_no_drift_but_another_value_is() {
+        for (configured, read, expected) in [
+            (json!("A"), json!("a"), json!("A")),
+            (json!("A"), json!("b"), json!("b")),
+            (json!(""), json!(null), json!("")),
+            (json!("A"), json!(null), json!(null)),
+        ] {
+            let with = |text: &Value| object(json!({ "text": text }));
+            let state = State::default().applied(&schema(), &with(&configured), &with(&read));
+            assert_eq!(state.attributes["text"], configured);
+            assert_eq!(state.refreshed(&schema(), &with(&read)).attributes["text"], expected, "{configured} {read}");
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Roadstead's own JWTs: `/jwt/auth` issues them for a password. They are valid for a few minutes and for named
+//! repositories.
+//!
+//! A JWT identifies the principal and holds no permissions. Group and role are looked up on every request, so that
+//! revoking a token or removing a rule takes effect at once, also for JWTs that were issued before. A JWT contains no
+//! secret.
+//!
+//! The JWT in the session of a person has another audience. It is the only one that the management API accepts.
+
+use std::time::Duration;
+
+use jsonwebtoken::{Algorithm, Header, Validation};
+use roadstead_base::metadata::signing_keys::SigningKeys;
+use roadstead_base::oci::pull_path::RepositoryAddress;
+use roadstead_proto::configuration::registry::{ClaimRuleId, SigningKeyId, TokenId};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::digest::encode_hex;
+use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::scope::Scopes;
+
+/// The `service` in challenges and the `aud` of JWTs (management contract).
+pub const SERVICE: &str = "dependency_proxy";
+const SESSION_AUDIENCE: &str = "web_interface";
+const ISSUER: &str = "roadstead";
+
+/// How long a session of the web interface lasts: a working day.
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
+
+/// The principal that a JWT was issued to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// A Roadstead token, by number.
+    Token(u64),
+    /// A CI job that a claim rule allows, by number of the rule.
+    ClaimRule(u64),
+    /// A CI job of the GitLab instance, by path of the project.
+    Project(String),
+    /// A person who signed in to the web interface, by number of the claim rule, and by `sub` and issuer.
+    Person(u64, String),
+    Anonymous,
+}
+
+impl Subject {
+    pub fn token(id: TokenId) -> Self {
+        Self::Token(id.0)
+    }
+
+    pub fn claim_rule(id: ClaimRuleId) -> Self {
+        Self::ClaimRule(id.0)
+    }
+}
+
+/// The revision that last changed what a job or person has to prove. After a change, they have to sign in again, also if it is
+/// undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Admission(pub u64);
+
+/// The content of a JWT.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JwtGrant {
+    pub subject: Subject,
+    /// What the job had to prove. `None` for tokens.
+    pub admission: Option<Admission>,
+    /// The principal's name in logs and audit records.
+    pub name: String,
+    /// The repositories that may be pulled. `None` for a login token: all of them, and the token endpoint accepts it as a
+    /// password.
+    pub scopes: Option<Scopes>,
+}
+
+/// The lifetime of a new JWT. It ends no later than the credentials that it is issued for, which expire at `ends_at`.
+pub fn lifetime(longest: Duration, ends_at: Option<Timestamp>, now: Timestamp) -> Duration {
+    let remaining = ends_at.map_or(u64::MAX, |end| end.0.saturating_sub(now.0));
+    longest.min(Duration::from_millis(remaining))
+}
+
+/// A JWT with a valid signature of a Roadstead key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VerifiedJwt {
+    pub grant: JwtGrant,
+    pub key: SigningKeyId,
+    pub expires_at: Timestamp,
+}
+
+/// The claims as JSON (RFC 7519 section 4.1, and distribution's `access`).
+#[derive(Debug, Serialize, Deserialize)]
+struct JwtClaims {
+    iss: String,
+    aud: String,
+    sub: String,
+    iat: u64,
+    nbf: u64,
+    exp: u64,
+    jti: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access: Option<Vec<JwtAccess>>,
+    roadstead: Subject,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    admission: Option<Admission>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct JwtAccess {
+    #[serde(rename = "type")]
+    kind: String,
+    name: String,
+    actions: Vec<String>,
+}
+
+/// There is no active signing key, or signing failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("cannot issue a token: there is no active signing key")]
+pub struct NoSigningKey;
+
+/// Signs a JWT.
+///
+/// # Errors
+/// If no signing key is active.
+pub fn issue(
+    signing: &SigningKeys,
+    grant: &JwtGrant,
+    lifetime: Duration,
+    now: Timestamp,
+) -> Result<Secret, NoSigningKey> {
+    sign(signing, grant, SERVICE, lifetime, now)
+}
+
+/// Signs the JWT for the session of a person.
+///
+/// # Errors
+/// If no signing key is active.
+pub fn issue_for_session(signing: &SigningKeys, grant: &JwtGrant, now: Timestamp) -> Result<Secret, NoSigningKey> {
+    sign(signing, grant, SESSION_AUDIENCE, SESSION_LIFETIME, now)
+}
+
+fn sign(
+    signing: &SigningKeys,
+    grant: &JwtGrant,
+    audience: &str,
+    lifetime: Duration,
+    now: Timestamp,
+) -> Result<Secret, NoSigningKey> {
+    let (key, encoding) = signing.current().ok_or(NoSigningKey)?;
+    let issued_at = now.0 / 1000;
+    let access = |address: &RepositoryAddress| JwtAccess {
+        kind: "repository".to_owned(),
+        name: address.to_string(),
+        actions: vec!["pull".to_owned()],
+    };
+    let claims = JwtClaims {
+        iss: ISSUER.to_owned(),
+        aud: audience.to_owned(),
+        sub: grant.name.clone(),
+        iat: issued_at,
+        // The clocks of gateways differ. Another gateway must not refuse a new JWT as not yet valid.
+        nbf: issued_at.saturating_sub(limits::JWT_LEEWAY.as_secs()),
+        exp: issued_at + lifetime.as_secs(),
+        jti: next_id(),
+        access: grant.scopes.as_ref().map(|scopes| scopes.iter().map(access).collect()),
+        roadstead: grant.subject.clone(),
+        admission: grant.admission,
+    };
+    let header = Header { kid: Some(key.to_string()), ..Header::new(Algorithm::EdDSA) };
+    jsonwebtoken::encode(&header, &claims, encoding).map(Secret::new).map_err(|_| NoSigningKey)
+}
+
+fn next_id() -> String {
+    let mut bytes = [0; 16];
+    // Only makes tokens unique.
+    let _ = getrandom::fill(&mut bytes);
+    encode_hex(&bytes)
+}
+
+/// Verifies a JWT that a Roadstead key signed. Returns `None` for anything else. Expiry is checked on each use.
+pub fn verify(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
+    verify_for(SERVICE, signing, token, now)
+}
+
+/// Verifies the JWT of a session, and that it has not expired.
+pub fn verify_session(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
+    let is_current = |end: Timestamp| now < end && end.since(now) <= SESSION_LIFETIME + limits::JWT_LEEWAY;
+    verify_for(SESSION_AUDIENCE, signing, token, now).filter(|jwt| is_current(jwt.expires_at))
+}
+
+fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
+    let header = jsonwebtoken::decode_header(token.expose()).ok()?;
+    let key: SigningKeyId = header.kid?.parse().ok()?;
+    let mut validation = Validation::new(Algorithm::EdDSA);
+    // Times are checked by Roadstead's clock, not by the library's.
+    validation.validate_exp = false;
+    validation.validate_nbf = false;
+    validation.set_required_spec_claims(&["exp", "iss", "aud"]);
+    validation.set_audience(&[audience]);
+    validation.set_issuer(&[ISSUER]);
+    let claims: JwtClaims = jsonwebtoken::decode(token.expose(), signing.of(key, now)?, &validation).ok()?.claims;
+    let scopes = claims.access.map(|scopes| {
+        let pulls = scopes.iter().filter(|access| access.actions.iter().any(|action| action == "pull"));
+        pulls.filter_map(|access| RepositoryAddress::parse(&access.name)).collect()
+    });
+    let grant = JwtGrant { subject: claims.roadstead, admission: claims.admission, name: claims.sub, scopes };
+    Some(VerifiedJwt { grant, key, expires_at: Timestamp(claims.exp.saturating_mul(1000)) })
+}

@@ -1,0 +1,173 @@
+//! Applies the rules of a registry's upstreams to a pull.
+
+use std::fmt;
+use std::sync::Arc;
+
+use roadstead_base::metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::rule::{Rule, RuleVerdict};
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::image::namespace::Namespace;
+
+/// Why a rule excluded an upstream. Its text is shown to the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Denial {
+    pub upstream: String,
+    pub upstream_id: UpstreamId,
+    /// The deciding rule and its position, from 1. `None` if there are allow rules and none of them matches the image.
+    pub rule: Option<(usize, Rule)>,
+}
+
+/// The rule that refused a pull, as the statistics count it.
+#[derive(Debug, Clone)]
+pub struct RuleRefusal {
+    pub upstream: UpstreamId,
+    /// Its text, such as `deny library/python`.
+    pub rule: String,
+}
+
+impl From<&Denial> for RuleRefusal {
+    fn from(denial: &Denial) -> Self {
+        let rule =
+            denial.rule.as_ref().map_or_else(|| "no allow rule matches".to_owned(), |(_, rule)| rule.to_string());
+        Self { upstream: denial.upstream_id, rule }
+    }
+}
+
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some((position, rule)) = &self.rule else {
+            return write!(f, "no rule of upstream `{}` allows it", self.upstream);
+        };
+        write!(f, "rule {position} of upstream `{}` ({rule}) forbids it", self.upstream)?;
+        if let Some(reason) = &rule.reason {
+            write!(f, ": {reason}")?;
+        }
+        if let Some(instead) = &rule.instead {
+            write!(f, "; use {instead} instead")?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the registry with only those upstreams that may be called for this image: the ones whose rules allow it, and
+/// only its owners if it has any, and no owners of other images.
+///
+/// Also returns the denial to report if none of them has the image: the first that names
+/// a replacement, otherwise the first.
+pub(super) fn apply(
+    view: &Arc<RegistryView>,
+    repository: &RepositoryName,
+    tag: Option<&Tag>,
+) -> (Arc<RegistryView>, Option<Denial>) {
+    if !view.has_rules {
+        return (Arc::clone(view), None);
+    }
+    // An upstream of another group owns names only against the upstreams after it, and is never asked for those that an upstream
+    // of this group owns. Its group could otherwise take over the names of all upstreams of this registry.
+    let is_owned_in_group = view.upstreams.iter().any(|one| one.other_group.is_none() && one.policy.owns(repository));
+    let mut is_owned = is_owned_in_group;
+    let mut denials = Vec::new();
+    let mut allowed = Vec::new();
+    for upstream in &view.upstreams {
+        if upstream.policy.owns(repository) && !(is_owned_in_group && upstream.other_group.is_some()) {
+            is_owned = true;
+        } else if is_owned || !upstream.upstream.settings.owns.patterns().is_empty() {
+            continue;
+        }
+        match upstream.policy.decide(repository, tag) {
+            RuleVerdict { allowed: true, .. } => allowed.push(Arc::clone(upstream)),
+            RuleVerdict { rule, .. } => denials.push(denial(upstream, rule)),
+        }
+    }
+    if denials.is_empty() {
+        let is_reduced = allowed.len() < view.upstreams.len();
+        let view = if is_reduced { Arc::new(view.with_upstreams(allowed)) } else { Arc::clone(view) };
+        return (view, None);
+    }
+    let has_replacement = |denial: &Denial| denial.rule.as_ref().is_some_and(|(_, rule)| rule.instead.is_some());
+    let reported = denials.iter().position(has_replacement).unwrap_or(0);
+    (Arc::new(view.with_upstreams(allowed)), Some(denials.swap_remove(reported)))
+}
+
+/// The first upstream that is not asked for this image because it owns others.
+pub(super) fn other_owner<'a>(view: &'a RegistryView, repository: &RepositoryName) -> Option<&'a Arc<UpstreamView>> {
+    view.upstreams.iter().find(|view| view.policy.excludes(repository))
+}
+
+/// If the upstream that a client named by `ns` owns other images, the next upstream with the same
+/// address, or that stands for the namespace, takes its place: a registry may be linked once for private images and once for public ones.
+pub(super) fn substitute(
+    whole: &RegistryView,
+    namespace: &Namespace,
+    named: &RegistryView,
+    repository: &RepositoryName,
+) -> Option<Arc<RegistryView>> {
+    let url = &other_owner(named, repository)?.upstream.settings.url;
+    let same = whole.upstreams.iter().filter(|view| {
+        let settings = &view.upstream.settings;
+        let mut served = settings.stands_for.clone().into_iter().chain(settings.url.namespace());
+        settings.url.is_same_address(url) || served.any(|own| own.is_same_registry(namespace))
+    });
+    let next = same.filter(|view| !view.policy.excludes(repository)).min_by_key(|view| view.other_group.is_some())?;
+    Some(Arc::new(RegistryView::narrowed(&whole.registry, &whole.label, next)))
+}
+
+fn denial(upstream: &UpstreamView, rule: Option<usize>) -> Denial {
+    let settings = &upstream.upstream.settings;
+    let rule = rule.and_then(|at| Some((at + 1, settings.rules.as_slice().get(at)?.clone())));
+    Denial { upstream: settings.name.clone(), upstream_id: upstream.upstream.id, rule }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
+    use roadstead_proto::configuration::rule::OwnedImages;
+    use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
+    use roadstead_proto::epoch::{Epoch, Revision};
+    use roadstead_proto::time::Timestamp;
+
+    use super::*;
+    use roadstead_base::metadata::snapshot::UpstreamCredentials;
+
+    /// The upstreams that are asked for `team/app` by a registry of group 1. Each is given by its group and whether it owns the name.
+    fn asked(upstreams: &[(u64, bool)]) -> Vec<u64> {
+        let view = |(id, (group, owns)): (u64, &(u64, bool))| {
+            let owns = OwnedImages::parse(if *owns { &["team/**"] } else { &[] as &[&str] }).unwrap();
+            let settings =
+                UpstreamSettings { owns, ..UpstreamSettings::new("a", "https://a.example".parse().unwrap()) };
+            let group = GroupId(*group);
+            let epoch = Epoch(1);
+            let now = Timestamp(0);
+            let upstream = Upstream { id: UpstreamId(id), group, settings, epoch, created_at: now, updated_at: now };
+            let other_group = (group != GroupId(1)).then_some(GroupId(1));
+            Arc::new(UpstreamView {
+                other_group,
+                ..UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous)
+            })
+        };
+        let registry = Registry {
+            id: RegistryId(1),
+            group: GroupId(1),
+            name: "default".into(),
+            description: None,
+            anonymous_pull: false,
+            warm_up: None,
+            routing: Revision(1),
+            created_at: Timestamp(0),
+            updated_at: Timestamp(0),
+        };
+        let registry = Arc::new(RegistryView::new(registry, Arc::default(), (1..).zip(upstreams).map(view).collect()));
+        let (allowed, denial) = apply(&registry, &"team/app".parse().unwrap(), None);
+        assert_eq!(denial, None);
+        allowed.upstreams.iter().map(|view| view.upstream.id.0).collect()
+    }
+
+    #[test]
+    fn an_upstream_of_another_group_takes_no_names_from_those_before_it_or_from_an_owner() {
+        assert_eq!(asked(&[(1, false), (1, true), (1, false)]), [2]);
+        assert_eq!(asked(&[(1, false), (2, true), (1, false)]), [1, 2]);
+        assert_eq!(asked(&[(2, true), (1, false), (1, true)]), [3]);
+        assert_eq!(asked(&[(1, false), (2, false)]), [1, 2]);
+    }
+}

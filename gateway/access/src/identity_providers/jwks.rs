@@ -1,0 +1,195 @@
+//! Fetches the keys of identity providers and caches them.
+//!
+//! ```text
+//!   younger than an hour ───────────────────► used
+//!   older, or a token names an unknown key ─► fetched again, once for all requests, at most every half minute
+//!   the provider is unavailable ────────────► cached keys are used for a day
+//! ```
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use roadstead_base::http_exchange::HttpExchange;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::single_flight::SingleFlight;
+use roadstead_proto::configuration::identity_provider::{Jwks, ProviderSettings, WebUrl};
+use roadstead_proto::limits;
+use roadstead_proto::time::Monotonic;
+use tracing::warn;
+use url::Url;
+
+use super::discovery::Discovery;
+use super::keys::KeySet;
+use super::request::{self, ProviderError, ProviderErrorKind};
+
+/// How long a provider's keys are used without fetching them again. A withdrawn key is refused after this time.
+const PROVIDER_KEYS_VALIDITY: Duration = Duration::from_secs(3600);
+/// How long cached keys are used while the provider is unavailable. A day is enough to notice the outage.
+const PROVIDER_KEYS_STALE_IF_ERROR: Duration = Duration::from_secs(24 * 3600);
+/// Shortest interval between two fetches while cached keys are usable. A new key is accepted within half a minute, and
+/// invented key ids cost the provider two requests a minute.
+const PROVIDER_KEYS_FETCH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Where keys are fetched from. Providers with the same issuer share them.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct KeySource {
+    issuer: WebUrl,
+    jwks: Jwks,
+}
+
+impl KeySource {
+    pub(super) fn of(settings: &ProviderSettings) -> Self {
+        Self { issuer: settings.issuer.clone(), jwks: settings.jwks.clone() }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyFreshness {
+    /// The cached keys, if they are valid.
+    Valid,
+    /// Newer keys than the cached ones, if a fetch is due.
+    Newer,
+}
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum KeysUnavailable {
+    #[error(transparent)]
+    Fetch(#[from] ProviderError),
+    #[error("the request for the provider's keys was cancelled")]
+    Cancelled,
+}
+
+/// Fetches and caches the keys of all providers.
+pub(super) struct ProviderKeys {
+    exchange: Arc<dyn HttpExchange>,
+    cache: Cache<KeySource, Arc<Mutex<CachedKeys>>>,
+    fetches: SingleFlight<KeySource, ()>,
+}
+
+#[derive(Default)]
+struct CachedKeys {
+    keys: Option<(Arc<KeySet>, Monotonic)>,
+    /// Number of fetches, and the time of the last one.
+    fetches: (u64, Monotonic),
+    /// The error of the last fetch, if it failed.
+    error: Option<ProviderError>,
+}
+
+fn lock(cached: &Mutex<CachedKeys>) -> MutexGuard<'_, CachedKeys> {
+    // Critical sections only read or replace whole values, so the data is valid even if the lock is poisoned.
+    cached.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl CachedKeys {
+    /// The cached keys, unless they are too old to use, and whether a refresh is due.
+    fn usable(&self, now: Monotonic) -> Option<(&Arc<KeySet>, bool)> {
+        let (keys, fetched_at) = self.keys.as_ref()?;
+        let age = now.since(*fetched_at);
+        (age < PROVIDER_KEYS_STALE_IF_ERROR).then_some((keys, age >= PROVIDER_KEYS_VALIDITY))
+    }
+
+    /// Whether to fetch the keys now.
+    fn is_due(&self, required: KeyFreshness, now: Monotonic) -> bool {
+        let usable = self.usable(now);
+        if required == KeyFreshness::Valid && usable.is_some_and(|(_, is_old)| !is_old) {
+            return false;
+        }
+        let (count, last) = self.fetches;
+        // Without keys every sign-in fails, so the next fetch comes sooner.
+        let interval = if usable.is_some() { PROVIDER_KEYS_FETCH_INTERVAL } else { limits::FAULT_TTL };
+        count == 0 || now.since(last) >= interval
+    }
+
+    /// The cached keys, or the reason why there are none.
+    fn outcome(&self, required: KeyFreshness, now: Monotonic) -> Result<Arc<KeySet>, KeysUnavailable> {
+        match (self.usable(now), &self.error) {
+            // The last fetch failed, so it is unknown whether the provider has newer keys.
+            (_, Some(error)) if required == KeyFreshness::Newer => Err(error.clone().into()),
+            (Some((keys, _)), _) => Ok(Arc::clone(keys)),
+            (None, Some(error)) => Err(error.clone().into()),
+            (None, None) => Err(KeysUnavailable::Cancelled),
+        }
+    }
+}
+
+impl ProviderKeys {
+    pub(super) fn new(exchange: Arc<dyn HttpExchange>) -> Self {
+        // The cache evicts the keys of providers that were removed.
+        let capacity = u64::try_from(limits::IDENTITY_PROVIDERS_MAX).unwrap_or(u64::MAX).saturating_mul(2);
+        Self { exchange, cache: Cache::new(capacity), fetches: SingleFlight::default() }
+    }
+
+    /// Returns the keys of `source`, and fetches them first if that is due.
+    pub(super) async fn of(
+        &self,
+        source: &KeySource,
+        required: KeyFreshness,
+        now: Monotonic,
+    ) -> Result<Arc<KeySet>, KeysUnavailable> {
+        let cached = self.cache.get_or_default(source);
+        let (is_due, has_keys, count) = {
+            let cached = lock(&cached);
+            (cached.is_due(required, now), cached.usable(now).is_some(), cached.fetches.0)
+        };
+        if is_due {
+            let exchange = Arc::clone(&self.exchange);
+            let key = source.clone();
+            let shared = Arc::clone(&cached);
+            let update = move || async move {
+                // Another request may have fetched the keys since the check above.
+                if lock(&shared).fetches.0 == count {
+                    let timeout = limits::IDENTITY_TIMEOUT;
+                    let fetched = tokio::time::timeout(timeout, fetch(&*exchange, &key)).await;
+                    let timed_out = || Err(ProviderError::of(&key.issuer, ProviderErrorKind::Timeout(timeout)));
+                    let fetched = fetched.unwrap_or_else(|_| timed_out());
+                    record(&mut lock(&shared), &key, fetched, now);
+                }
+            };
+            let fetch = self.fetches.run(source.clone(), update);
+            if has_keys && required == KeyFreshness::Valid {
+                // The cached keys are still usable, so the client waits only briefly for the provider.
+                let _ = tokio::time::timeout(limits::UPSTREAM_STALE_DEADLINE, fetch).await;
+            } else {
+                fetch.await.map_err(|_| KeysUnavailable::Cancelled)?;
+            }
+        }
+        lock(&cached).outcome(required, now)
+    }
+}
+
+fn record(cached: &mut CachedKeys, source: &KeySource, fetched: Result<KeySet, ProviderError>, now: Monotonic) {
+    cached.fetches = (cached.fetches.0 + 1, now);
+    match fetched {
+        Ok(keys) => {
+            cached.keys = Some((Arc::new(keys), now));
+            cached.error = None;
+        }
+        Err(error) => {
+            warn!(issuer = %source.issuer, %error, "cannot fetch the keys of an identity provider");
+            cached.error = Some(error);
+        }
+    }
+}
+
+const INSECURE_JWKS_URI: &str = "its jwks_uri must be an HTTPS URL, or have the same scheme as the issuer";
+const NOT_A_KEY_SET: &str = "it is not a JSON Web Key Set";
+
+async fn fetch(exchange: &dyn HttpExchange, source: &KeySource) -> Result<KeySet, ProviderError> {
+    let url = match &source.jwks {
+        Jwks::Url(url) => request::parse(url)?,
+        Jwks::Discovery => discover(exchange, &source.issuer).await?,
+    };
+    let document = request::get_ok(exchange, &url).await?;
+    KeySet::parse(&document).ok_or_else(|| ProviderError::new(&url, ProviderErrorKind::Content(NOT_A_KEY_SET)))
+}
+
+async fn discover(exchange: &dyn HttpExchange, issuer: &WebUrl) -> Result<Url, ProviderError> {
+    let discovery = Discovery::fetch(exchange, issuer).await?;
+    let issuer = request::parse(issuer)?;
+    let insecure = || ProviderError::new(&issuer, ProviderErrorKind::Content(INSECURE_JWKS_URI));
+    discovery.endpoint(&discovery.jwks_uri).ok_or_else(insecure)
+}
+
+#[cfg(test)]
+#[path = "jwks_tests.rs"]
+mod tests;

@@ -1,0 +1,128 @@
+//! Sends one request to a CI system, limited in time and size. The address comes from an admin, or from a provider that
+//! an admin configured.
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use roadstead_base::http_exchange::{ExchangeError, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_proto::configuration::identity_provider::WebUrl;
+use roadstead_proto::limits;
+use url::Url;
+
+/// A request to a CI system failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{host} {kind}")]
+pub(super) struct ProviderError {
+    host: String,
+    kind: ProviderErrorKind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ProviderErrorKind {
+    #[error("is unreachable: {0}")]
+    Exchange(#[from] ExchangeError),
+    #[error("did not respond within {0:?}")]
+    Timeout(std::time::Duration),
+    #[error("sent a response of more than {} bytes", limits::IDENTITY_ANSWER_MAX_BYTES)]
+    TooLong,
+    /// Includes redirects: they lead to another server than the configured one.
+    #[error("responded with status {0}")]
+    Status(StatusCode),
+    #[error("sent an unusable response: {0}")]
+    Content(&'static str),
+    #[error("is not a valid URL")]
+    Url,
+    #[error("was not asked: the request was cancelled")]
+    Cancelled,
+}
+
+impl ProviderError {
+    pub(super) fn new(url: &Url, kind: ProviderErrorKind) -> Self {
+        let host = url.host_str().unwrap_or_default();
+        let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        Self { host, kind }
+    }
+
+    /// An error for an address as it is configured.
+    pub(super) fn of(url: &WebUrl, kind: ProviderErrorKind) -> Self {
+        Self { host: url.to_string(), kind }
+    }
+}
+
+/// The body of the response to a GET request is read only if the status is 200.
+pub(super) struct ProviderResponse {
+    pub(super) status: StatusCode,
+    pub(super) body: Vec<u8>,
+}
+
+/// Sends a GET request. Redirects are not followed.
+pub(super) async fn get(
+    exchange: &dyn HttpExchange,
+    url: &Url,
+    headers: HeaderMap,
+) -> Result<ProviderResponse, ProviderError> {
+    send(exchange, url, headers, None).await
+}
+
+/// Sends a POST request with an encoded form. Redirects are not followed.
+pub(super) async fn post(
+    exchange: &dyn HttpExchange,
+    url: &Url,
+    mut headers: HeaderMap,
+    form: String,
+) -> Result<ProviderResponse, ProviderError> {
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+    send(exchange, url, headers, Some(form.into())).await
+}
+
+async fn send(
+    exchange: &dyn HttpExchange,
+    url: &Url,
+    mut headers: HeaderMap,
+    form: Option<Bytes>,
+) -> Result<ProviderResponse, ProviderError> {
+    let is_post = form.is_some();
+    headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
+    let timeout = limits::IDENTITY_TIMEOUT;
+    let request = HttpRequest {
+        method: if is_post { Method::POST } else { Method::GET },
+        url: url.clone(),
+        headers,
+        body: form,
+        timeout,
+        bulk: false,
+        referred_by: None,
+        group: None,
+        ca: None,
+    };
+    let response = async {
+        let HttpResponse { status, body: mut chunks, .. } = exchange.send(request).await?;
+        let mut body = Vec::new();
+        while (is_post || status == StatusCode::OK)
+            && let Some(chunk) = chunks.next().await
+        {
+            body.extend_from_slice(&chunk?);
+            if body.len() > limits::IDENTITY_ANSWER_MAX_BYTES {
+                return Err(ProviderErrorKind::TooLong);
+            }
+        }
+        Ok(ProviderResponse { status, body })
+    };
+    match tokio::time::timeout(timeout, response).await {
+        Ok(response) => response.map_err(|kind| ProviderError::new(url, kind)),
+        Err(_) => Err(ProviderError::new(url, ProviderErrorKind::Timeout(timeout))),
+    }
+}
+
+/// Returns a public document. Any type is accepted: Kubernetes has its keys only as `application/jwk-set+json` (RFC 7517 section 8.5),
+/// and answers 406 otherwise.
+pub(super) async fn get_ok(exchange: &dyn HttpExchange, url: &Url) -> Result<Vec<u8>, ProviderError> {
+    let accept = HeaderValue::from_static("application/json, application/jwk-set+json, */*;q=0.1");
+    let ProviderResponse { status, body } = get(exchange, url, HeaderMap::from_iter([(ACCEPT, accept)])).await?;
+    if status == StatusCode::OK { Ok(body) } else { Err(ProviderError::new(url, ProviderErrorKind::Status(status))) }
+}
+
+pub(super) fn parse(url: &WebUrl) -> Result<Url, ProviderError> {
+    Url::parse(url.as_str()).map_err(|_| ProviderError::of(url, ProviderErrorKind::Url))
+}

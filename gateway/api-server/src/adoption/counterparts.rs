@@ -1,0 +1,199 @@
+//! Decides where the counterpart of a pulled image is looked for.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use roadstead_base::metadata::snapshot::{Snapshot, UpstreamView};
+use roadstead_proto::configuration::counterpart::{CounterpartExceptions, CounterpartName};
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::image::namespace::Namespace;
+
+use super::weeks::PulledImage;
+
+/// Registries besides Docker Hub at which a name is public if it can be pulled without credentials.
+const PUBLIC_HOSTS: [&str; 6] =
+    ["quay.io", "ghcr.io", "gcr.io", "mcr.microsoft.com", "registry.k8s.io", "public.ecr.aws"];
+
+/// A repository at a hardened upstream that may have the counterpart.
+pub(super) struct Candidate {
+    pub(super) view: Arc<UpstreamView>,
+    pub(super) repository: RepositoryName,
+    /// The tag that an exception names. Without it, the tags have to be listed.
+    pub(super) tag: Option<Tag>,
+}
+
+impl Candidate {
+    /// Whether a pull of this tag would be sent to the upstream. `None` stands for the repository as a whole.
+    pub(super) fn allows(&self, tag: Option<&Tag>) -> bool {
+        self.view.policy.allows(&self.repository, tag)
+    }
+}
+
+/// The upstreams in the registries of one group.
+#[derive(Default)]
+pub(super) struct GroupUpstreams {
+    views: BTreeMap<UpstreamId, Arc<UpstreamView>>,
+    /// The exceptions of each hardened upstream, qualified for the upstream that an image came from.
+    exceptions: HashMap<UpstreamId, Vec<(Arc<UpstreamView>, CounterpartExceptions)>>,
+}
+
+impl GroupUpstreams {
+    pub(super) fn of_all_groups(snapshot: &Snapshot) -> HashMap<GroupId, Self> {
+        let mut groups = HashMap::<GroupId, Self>::new();
+        for registry in snapshot.registries.values() {
+            let views = registry.upstreams.iter().map(|view| (view.upstream.id, Arc::clone(view)));
+            groups.entry(registry.registry.group).or_default().views.extend(views);
+        }
+        groups
+    }
+
+    /// The oldest first.
+    pub(super) fn hardened(&self) -> impl Iterator<Item = &Arc<UpstreamView>> {
+        self.views.values().filter(|view| view.upstream.settings.hardened)
+    }
+
+    /// Where to look for the counterpart of an image that came from `source`, in order.
+    pub(super) fn candidates(&mut self, image: &PulledImage, source: &UpstreamSettings) -> Vec<Candidate> {
+        let may_be_private = Self::may_be_private(&image.repository, source);
+        let qualified = self.exceptions.entry(image.upstream).or_insert_with(|| {
+            let namespaces: Vec<Namespace> = source.namespaces().collect();
+            let hardened = self.views.values().filter(|view| view.upstream.settings.hardened);
+            hardened
+                .map(|view| (Arc::clone(view), view.upstream.settings.counterparts.qualified(&namespaces)))
+                .collect()
+        });
+        let exception = qualified
+            .iter()
+            // The owner of a shared upstream could learn a private name letter by letter, from which of its exceptions match.
+            .filter(|(view, _)| view.other_group.is_none() || !may_be_private)
+            .find_map(|(view, exceptions)| Some((view, exceptions.find(&image.repository, image.tag.as_ref())?)));
+        let mut candidates: Vec<Candidate> = match exception {
+            Some((view, exception)) => exception.counterpart.iter().map(|name| by_exception(view, name)).collect(),
+            // A request for a list of tags shows the name to the upstream.
+            None if may_be_private => Vec::new(),
+            None => self.by_name(&image.repository),
+        };
+        // A digest says nothing about the version.
+        candidates.retain(|one| (one.tag.is_some() || image.tag.is_some()) && one.allows(one.tag.as_ref()));
+        candidates
+    }
+
+    fn may_be_private(repository: &RepositoryName, source: &UpstreamSettings) -> bool {
+        let is_official = repository.as_str().starts_with("library/");
+        let is_public_host =
+            source.url.namespace().is_some_and(|host| host.is_docker_hub() || PUBLIC_HOSTS.contains(&host.as_str()));
+        let is_public = (is_official && (source.is_docker_hub() || source.credentials.is_none()))
+            || (is_public_host && source.credentials.is_none());
+        // An upstream with owned names has delivered only those, even if no registry uses it any more.
+        !is_public || !source.owns.patterns().is_empty()
+    }
+
+    fn by_name(&self, repository: &RepositoryName) -> Vec<Candidate> {
+        let owners = self.views.values().filter(|view| view.policy.owns(repository));
+        let owners: Vec<UpstreamId> = owners.map(|view| view.upstream.id).collect();
+        let short = repository.as_str().strip_prefix("library/").and_then(|name| name.parse().ok());
+        let names: Vec<RepositoryName> = short.into_iter().chain([repository.clone()]).collect();
+        let mut candidates = Vec::new();
+        for view in self.hardened().filter(|view| owners.iter().all(|owner| *owner == view.upstream.id)) {
+            let candidate =
+                |name: &RepositoryName| Candidate { view: Arc::clone(view), repository: name.clone(), tag: None };
+            candidates.extend(names.iter().map(candidate));
+        }
+        candidates
+    }
+}
+
+/// An exception may begin with the host of the upstream, as in `docker pull`.
+fn by_exception(view: &Arc<UpstreamView>, name: &CounterpartName) -> Candidate {
+    let is_own_host = |host: &str| Namespace::host(host).is_ok_and(|host| view.upstream.settings.serves(&host));
+    let below_host = name.repository.as_str().split_once('/').filter(|(host, _)| is_own_host(host));
+    let repository = below_host.and_then(|(_, rest)| rest.parse().ok()).unwrap_or_else(|| name.repository.clone());
+    Candidate { view: Arc::clone(view), repository, tag: name.tag.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::configuration::rule::{OwnedImages, Rules};
+    use roadstead_proto::configuration::secret::SealedSecret;
+    use roadstead_proto::configuration::upstream::{CredentialId, Credentials, Upstream};
+    use roadstead_proto::epoch::Epoch;
+    use roadstead_proto::time::Timestamp;
+
+    use super::*;
+    use roadstead_base::metadata::snapshot::UpstreamCredentials;
+
+    fn at(host: &str) -> UpstreamSettings {
+        UpstreamSettings::new("name", format!("https://{host}").parse().unwrap())
+    }
+
+    fn signed_in(host: &str) -> UpstreamSettings {
+        let password = SealedSecret { key_id: [1; 8], nonce: [1; 12], ciphertext: vec![] };
+        let id = CredentialId::default();
+        let credentials = Credentials { username: "u".into(), password, id, former_ids: vec![], rotated_at: None };
+        UpstreamSettings { credentials: Some(credentials), ..at(host) }
+    }
+
+    fn group(upstreams: [UpstreamSettings; 2]) -> GroupUpstreams {
+        let view = |(id, settings): (u64, UpstreamSettings)| {
+            let now = Timestamp(0);
+            let id = UpstreamId(id);
+            let upstream =
+                Upstream { id, group: GroupId(1), settings, epoch: Epoch(1), created_at: now, updated_at: now };
+            let sign_in = UpstreamCredentials::Anonymous;
+            (id, Arc::new(UpstreamView::new(upstream, Arc::default(), sign_in)))
+        };
+        GroupUpstreams { views: (1..).zip(upstreams).map(view).collect(), ..GroupUpstreams::default() }
+    }
+
+    #[test]
+    fn exceptions_come_first_and_private_names_have_no_candidates() {
+        let exceptions = ["golang:* = dhi.io/golang:1.25-dev", "foo = none", "team/db = postgres", "pinned = pinned:1"];
+        let hardened = UpstreamSettings {
+            hardened: true,
+            counterparts: CounterpartExceptions::parse(&exceptions).unwrap(),
+            rules: Rules::new(vec!["deny ruby".parse().unwrap()]).unwrap(),
+            ..at("dhi.io")
+        };
+        let owner = UpstreamSettings { owns: OwnedImages::parse(&["team/**"]).unwrap(), ..at("internal.example") };
+        for (source, name, expected) in [
+            (signed_in("docker.io"), "library/python:3", &["python", "library/python"][..]),
+            (at("quay.io"), "coreos/etcd:3", &["coreos/etcd"]),
+            (at("docker.io"), "library/ruby:3", &["library/ruby"]),
+            (at("docker.io"), "library/python", &[]),
+            (at("docker.io"), "library/golang:1.25", &["golang:1.25-dev"]),
+            (at("docker.io"), "library/foo:1", &[]),
+            (at("docker.io"), "library/pinned", &["pinned:1"]),
+            (signed_in("quay.io"), "secret/app:1", &[]),
+            (signed_in("docker.io"), "secret/app:1", &[]),
+            (at("registry.example"), "secret/app:1", &[]),
+            (at("docker.io"), "team/app:1", &[]),
+            (owner.clone(), "team/app:1", &[]),
+            (owner.clone(), "team/db:17", &["postgres"]),
+        ] {
+            let (repository, tag) = name.split_once(':').unwrap_or((name, ""));
+            let repository = repository.parse().unwrap();
+            let image = PulledImage { group: GroupId(1), upstream: UpstreamId(9), repository, tag: tag.parse().ok() };
+            let text = |one: &Candidate| match &one.tag {
+                Some(tag) => format!("{}:{tag}", one.repository),
+                None => one.repository.to_string(),
+            };
+            let candidates = group([hardened.clone(), owner.clone()]).candidates(&image, &source);
+            assert_eq!(candidates.iter().map(text).collect::<Vec<_>>(), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn exceptions_of_another_group_apply_to_public_names_only() {
+        let counterparts = CounterpartExceptions::parse(&["** = probe"]).unwrap();
+        for (source, expected) in [(at("quay.io"), 1), (signed_in("quay.io"), 0)] {
+            let shared = UpstreamSettings { hardened: true, counterparts: counterparts.clone(), ..at("dhi.io") };
+            let mut upstreams = group([shared, source.clone()]);
+            Arc::make_mut(upstreams.views.get_mut(&UpstreamId(1)).unwrap()).other_group = Some(GroupId(2));
+            let repository = "corp/app".parse().unwrap();
+            let image = PulledImage { group: GroupId(2), upstream: UpstreamId(2), repository, tag: "1".parse().ok() };
+            assert_eq!(upstreams.candidates(&image, &source).len(), expected);
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Adds up pulls by week, team and image, and by whether their image is hardened or has a counterpart.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use roadstead_api::{
+    Adoption, AdoptionCounts, AdoptionWeek, Counterpart, HardenedUpstream, ReplaceableImage, TeamAdoption,
+};
+use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::records::statistics::Counts;
+use roadstead_proto::time::Timestamp;
+use tokio::time::Instant;
+
+use super::closest_tag::closest_tag;
+use super::counterparts::{Candidate, GroupUpstreams};
+use super::tag_lists::{TagList, TagLists};
+use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, team};
+
+/// How long a report waits for lists of tags, all weeks together.
+const LISTS_WAIT: Duration = Duration::from_secs(5);
+/// Most images whose counterpart one report looks for.
+const IMAGES_MAX: usize = 20_000;
+/// Most teams of a report. Each has counts for every week.
+const TEAMS_MAX: usize = 2_000;
+/// Most principals of all replaceable images together, some 150 bytes each in the answer.
+const PRINCIPALS_MAX: usize = 20_000;
+
+/// The result of the search for a counterpart.
+enum Lookup {
+    Found(Counterpart),
+    Absent,
+    Unchecked,
+    Failed,
+}
+
+/// A report that is being added up.
+pub struct AdoptionReport<'a> {
+    lists: &'a TagLists,
+    wait_until: Instant,
+    groups: HashMap<GroupId, GroupUpstreams>,
+    /// Includes upstreams that no registry uses any more.
+    upstreams: HashMap<UpstreamId, &'a Upstream>,
+    lookups: HashMap<PulledImage, Lookup>,
+    /// The newest first, here and in `teams`.
+    weeks: Vec<AdoptionWeek>,
+    teams: HashMap<GroupId, HashMap<String, Vec<AdoptionCounts>>>,
+    team_count: usize,
+    replaceable: HashMap<(PulledImage, String), Counts>,
+    is_complete: bool,
+}
+
+impl<'a> AdoptionReport<'a> {
+    /// An empty report on one group, or on all groups.
+    pub fn new(
+        lists: &'a TagLists,
+        configuration: &'a Configuration,
+        snapshot: &Snapshot,
+        group: Option<GroupId>,
+    ) -> Self {
+        let mut groups = GroupUpstreams::of_all_groups(snapshot);
+        groups.retain(|id, _| group.is_none_or(|group| group == *id));
+        Self {
+            lists,
+            wait_until: Instant::now() + LISTS_WAIT,
+            groups,
+            upstreams: configuration.upstreams.iter().map(|upstream| (upstream.id, upstream)).collect(),
+            lookups: HashMap::new(),
+            weeks: Vec::new(),
+            teams: HashMap::new(),
+            team_count: 0,
+            replaceable: HashMap::new(),
+            is_complete: true,
+        }
+    }
+
+    /// Starts to fetch missing lists of tags, and uses only those that are cached.
+    #[must_use]
+    pub fn without_waiting(self) -> Self {
+        Self { wait_until: Instant::now(), ..self }
+    }
+
+    /// Adds a week. Weeks must be added from the newest to the oldest.
+    pub async fn add(&mut self, week: WeekOfPulls) {
+        self.is_complete &= week.is_complete;
+        self.look_up(&week.pulls).await;
+        let mut total = AdoptionCounts::default();
+        for AccountPulls { image, account, counts } in week.pulls {
+            let is_hardened =
+                self.upstreams.get(&image.upstream).is_some_and(|source| source.is_hardened_for(image.group));
+            let is_replaceable = matches!(self.lookups.get(&image), Some(Lookup::Found(_)));
+            let pulls = AdoptionCounts {
+                pulls: counts.pulls,
+                hardened_pulls: if is_hardened { counts.pulls } else { 0 },
+                replaceable_pulls: if is_replaceable { counts.pulls } else { 0 },
+            };
+            total = sum(total, pulls);
+            self.add_to_team(image.group, team(&account), pulls);
+            if is_replaceable {
+                let key = (image, account);
+                if self.replaceable.len() < PRINCIPALS_MAX || self.replaceable.contains_key(&key) {
+                    self.replaceable.entry(key).or_default().add(counts);
+                } else {
+                    self.is_complete = false;
+                }
+            }
+        }
+        self.weeks.push(AdoptionWeek { from: week.from.to_string(), to: week.to.to_string(), counts: total });
+    }
+
+    /// Looks up each image once, so that all weeks agree on its counterpart.
+    async fn look_up(&mut self, pulls: &[AccountPulls]) {
+        let mut searches = Vec::new();
+        for AccountPulls { image, .. } in pulls {
+            let Some(source) =
+                self.upstreams.get(&image.upstream).filter(|source| !source.is_hardened_for(image.group))
+            else {
+                continue;
+            };
+            let Some(group) = self.groups.get_mut(&image.group) else { continue };
+            if self.lookups.contains_key(image) {
+                continue;
+            }
+            if self.lookups.len() >= IMAGES_MAX {
+                self.is_complete = false;
+                break;
+            }
+            self.lookups.insert(image.clone(), Lookup::Unchecked);
+            searches.push((image, group.candidates(image, &source.settings)));
+        }
+        let candidates: Vec<&Candidate> = searches.iter().flat_map(|(_, candidates)| candidates).collect();
+        self.lists.load(candidates, self.wait_until).await;
+        for (image, candidates) in &searches {
+            self.lookups.insert(PulledImage::clone(image), first_counterpart(self.lists, image, candidates));
+            // Yields, because thousands of images would delay the pulls that run on this thread.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    fn add_to_team(&mut self, group: GroupId, name: &str, pulls: AdoptionCounts) {
+        let teams = self.teams.entry(group).or_default();
+        if self.team_count < TEAMS_MAX && !teams.contains_key(name) {
+            teams.insert(name.to_owned(), Vec::new());
+            self.team_count += 1;
+        }
+        let Some(weeks) = teams.get_mut(name) else {
+            self.is_complete = false;
+            return;
+        };
+        let week = self.weeks.len();
+        weeks.resize(week + 1, AdoptionCounts::default());
+        weeks[week] = sum(weeks[week], pulls);
+    }
+
+    pub fn finish(self) -> Adoption {
+        let hardened = self.groups.values().flat_map(GroupUpstreams::hardened).map(|view| &view.upstream);
+        let hardened: BTreeMap<_, _> = hardened.map(|upstream| (upstream.id, upstream)).collect();
+        let hardened_upstreams = hardened.into_values().map(|upstream| HardenedUpstream {
+            id: upstream.id.0,
+            name: upstream.settings.name.clone(),
+            created_at: upstream.created_at.into(),
+        });
+        Adoption {
+            hardened_upstreams: hardened_upstreams.collect(),
+            total: self.weeks.iter().map(|week| week.counts).fold(AdoptionCounts::default(), sum),
+            teams: teams(self.teams, self.weeks.len()),
+            weeks: self.weeks.into_iter().rev().collect(),
+            images: images(self.replaceable, &self.lookups),
+            unchecked_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Unchecked)).count() as u64,
+            failed_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Failed)).count() as u64,
+            is_complete: self.is_complete,
+        }
+    }
+}
+
+fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candidate]) -> Lookup {
+    let mut lookup = Lookup::Absent;
+    for candidate in candidates {
+        let tag = candidate.tag.clone().or_else(|| match lists.get(candidate) {
+            Some(TagList::Listed(tags)) => {
+                closest_tag(image.tag.as_ref()?, &tags, |tag| candidate.allows(Some(tag))).cloned()
+            }
+            Some(TagList::Failed) => {
+                lookup = Lookup::Failed;
+                None
+            }
+            None => {
+                lookup = Lookup::Unchecked;
+                None
+            }
+        });
+        if let Some(tag) = tag {
+            let upstream_id = candidate.view.upstream.id.0;
+            return Lookup::Found(Counterpart {
+                upstream_id,
+                image: candidate.repository.to_string(),
+                tag: tag.to_string(),
+            });
+        }
+    }
+    lookup
+}
+
+fn sum(one: AdoptionCounts, other: AdoptionCounts) -> AdoptionCounts {
+    AdoptionCounts {
+        pulls: one.pulls.saturating_add(other.pulls),
+        hardened_pulls: one.hardened_pulls.saturating_add(other.hardened_pulls),
+        replaceable_pulls: one.replaceable_pulls.saturating_add(other.replaceable_pulls),
+    }
+}
+
+fn teams(by_group: HashMap<GroupId, HashMap<String, Vec<AdoptionCounts>>>, week_count: usize) -> Vec<TeamAdoption> {
+    let mut teams = Vec::new();
+    for (group, of_group) in by_group {
+        for (name, mut weeks) in of_group {
+            weeks.resize(week_count, AdoptionCounts::default());
+            weeks.reverse();
+            let total = weeks.iter().copied().fold(AdoptionCounts::default(), sum);
+            teams.push(TeamAdoption { group_id: group.0, name, total, weeks });
+        }
+    }
+    teams.sort_by_cached_key(|TeamAdoption { group_id, name, total, .. }| {
+        let per_mille = total.replaceable_pulls.saturating_mul(1000) / total.pulls.max(1);
+        (Reverse((per_mille, total.pulls)), *group_id, name.clone())
+    });
+    teams
+}
+
+fn images(
+    replaceable: HashMap<(PulledImage, String), Counts>,
+    lookups: &HashMap<PulledImage, Lookup>,
+) -> Vec<ReplaceableImage> {
+    let mut by_image = BTreeMap::<PulledImage, Vec<(String, Counts)>>::new();
+    for ((image, account), counts) in replaceable {
+        by_image.entry(image).or_default().push((account, counts));
+    }
+    let mut images = Vec::new();
+    for (image, mut accounts) in by_image {
+        let Some(Lookup::Found(counterpart)) = lookups.get(&image) else { continue };
+        accounts.sort_by(|one, other| (other.1.pulls, &one.0).cmp(&(one.1.pulls, &other.0)));
+        let mut total = Counts::default();
+        accounts.iter().for_each(|(_, counts)| total.add(*counts));
+        let teams: BTreeSet<&str> = accounts.iter().map(|(account, _)| team(account)).collect();
+        images.push(ReplaceableImage {
+            group_id: image.group.0,
+            upstream_id: image.upstream.0,
+            image: image.repository.to_string(),
+            tag: image.tag.as_ref().map(ToString::to_string),
+            counterpart: counterpart.clone(),
+            pulls: total.pulls,
+            last_pulled_at: Timestamp(total.last_pulled_at).into(),
+            teams: teams.into_iter().map(str::to_owned).collect(),
+            principals: accounts.iter().map(|(account, counts)| principal_pulls(account, *counts)).collect(),
+        });
+    }
+    images.sort_by_key(|image| Reverse(image.pulls));
+    images
+}

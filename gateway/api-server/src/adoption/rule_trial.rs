@@ -1,0 +1,153 @@
+//! Finds the past pulls that an additional rule would have refused at an upstream.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+
+use roadstead_api::{DeniedImage, RuleTrial};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::rule::{Rule, Rules, TooManyRules, UpstreamPolicy};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::records::statistics::Counts;
+use roadstead_proto::time::Timestamp;
+
+use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, team};
+
+/// Most pairs of image and principal in a result, some 200 bytes each in the answer.
+const REFUSED_MAX: usize = 20_000;
+
+/// A trial that is being added up.
+pub struct RuleTrialReport {
+    upstream: UpstreamId,
+    current: UpstreamPolicy,
+    proposed: UpstreamPolicy,
+    upstream_pulls: u64,
+    total: Counts,
+    refused: BTreeMap<(PulledImage, String), Counts>,
+    is_complete: bool,
+}
+
+impl RuleTrialReport {
+    /// An empty trial of the upstream's rules with one more at their end.
+    pub fn new(upstream: &Upstream, rule: Rule) -> Result<Self, TooManyRules> {
+        let mut proposed = upstream.settings.clone();
+        proposed.rules = Rules::new([proposed.rules.as_slice(), &[rule]].concat())?;
+        Ok(Self {
+            upstream: upstream.id,
+            current: upstream.settings.policy(),
+            proposed: proposed.policy(),
+            upstream_pulls: 0,
+            total: Counts::default(),
+            refused: BTreeMap::new(),
+            is_complete: true,
+        })
+    }
+
+    pub fn add(&mut self, week: WeekOfPulls) {
+        self.is_complete &= week.is_complete;
+        // The rule would also refuse a client that has the image and only looks up its tag.
+        for AccountPulls { image, account, counts } in week.pulls.into_iter().chain(week.lookups) {
+            if image.upstream != self.upstream {
+                continue;
+            }
+            self.upstream_pulls = self.upstream_pulls.saturating_add(counts.pulls);
+            let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
+            // What the current rules refuse is no effect of the new one.
+            if allows(&self.proposed) || !allows(&self.current) {
+                continue;
+            }
+            self.total.add(counts);
+            let key = (image, account);
+            if self.refused.len() < REFUSED_MAX || self.refused.contains_key(&key) {
+                self.refused.entry(key).or_default().add(counts);
+            } else {
+                self.is_complete = false;
+            }
+        }
+    }
+
+    pub fn finish(self, days: u32, has_other_groups: bool) -> RuleTrial {
+        let keys = || self.refused.keys();
+        let principals: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
+        let teams: HashSet<_> = keys().map(|(image, account)| (image.group, team(account))).collect();
+        let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
+        let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
+            group_id: image.group.0,
+            image: image.repository.to_string(),
+            tag: image.tag.as_ref().map(ToString::to_string),
+            by: principal_pulls(account, *counts),
+        });
+        let mut refused: Vec<DeniedImage> = refused.collect();
+        refused.sort_by_key(|one| Reverse(one.by.pulls));
+        RuleTrial {
+            days: days.into(),
+            upstream_pulls: self.upstream_pulls,
+            pulls: self.total.pulls,
+            principals: principals.len() as u64,
+            teams: teams.len() as u64,
+            images: images.len() as u64,
+            last_pulled_at: (!self.total.is_zero()).then(|| Timestamp(self.total.last_pulled_at).into()),
+            refused,
+            has_other_groups,
+            is_complete: self.is_complete,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::configuration::registry::GroupId;
+    use roadstead_proto::configuration::upstream::UpstreamSettings;
+    use roadstead_proto::day::Day;
+    use roadstead_proto::epoch::Epoch;
+
+    use super::*;
+
+    fn week() -> WeekOfPulls {
+        let pulls = [
+            (1, "library/python", "3.13", 1),
+            (1, "library/python", "3.11", 2),
+            (1, "library/python", "", 4),
+            (1, "library/ruby", "3", 8),
+            (2, "library/python", "3.13", 16),
+        ];
+        let pulls = pulls.map(|(upstream, repository, tag, pulls)| AccountPulls {
+            image: PulledImage {
+                group: GroupId(1),
+                upstream: UpstreamId(upstream),
+                repository: repository.parse().unwrap(),
+                tag: tag.parse().ok(),
+            },
+            account: "token:ci".to_owned(),
+            counts: Counts { pulls, ..Counts::default() },
+        });
+        WeekOfPulls { from: Day(1), to: Day(7), pulls: pulls.into(), lookups: Vec::new(), is_complete: true }
+    }
+
+    #[test]
+    fn a_trial_decides_as_a_pull_does() {
+        for (current, added, expected) in [
+            (&[][..], "deny python", 1 + 2 + 4),
+            (&[], "deny docker.io/library/python:3.11", 2),
+            (&[], "deny node", 0),
+            (&[], "allow python", 8),
+            (&["deny python:3.11"], "deny python", 1 + 4),
+            (&["allow **", "allow python:3.13"], "deny python", 2),
+        ] {
+            let mut settings = UpstreamSettings::new("hub", "https://docker.io".parse().unwrap());
+            settings.rules = Rules::new(current.iter().map(|rule: &&str| rule.parse().unwrap()).collect()).unwrap();
+            let now = Timestamp(0);
+            let upstream = Upstream {
+                id: UpstreamId(1),
+                group: GroupId(1),
+                settings,
+                epoch: Epoch(1),
+                created_at: now,
+                updated_at: now,
+            };
+            let mut report = RuleTrialReport::new(&upstream, added.parse().unwrap()).unwrap();
+            report.add(week());
+            let trial = report.finish(7, false);
+            assert_eq!((trial.pulls, trial.upstream_pulls), (expected, 15), "{current:?} {added}");
+        }
+    }
+}

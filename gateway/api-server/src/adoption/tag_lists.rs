@@ -1,0 +1,146 @@
+//! The tags of repositories at hardened upstreams: fetched in the background, and cached for hours.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester, Requesters};
+use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::single_flight::SingleFlight;
+use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::CredentialId;
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::limits;
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::requests::list_requests;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::counterparts::Candidate;
+
+/// Catalogues gain a version every few weeks.
+const LIST_VALIDITY: Duration = Duration::from_secs(6 * 3600);
+const FAILURE_VALIDITY: Duration = Duration::from_secs(60);
+/// Time limit of one list, all pages together.
+const LIST_TIMEOUT: Duration = Duration::from_secs(45);
+/// Bytes of all lists: twice the largest list that an upstream may send.
+const LISTS_MEMORY: u64 = 32 * 1024 * 1024;
+/// Lists that one group fetches at once. Pulls use the same connections and rate limits.
+const RUNNING_PER_GROUP: usize = 4;
+/// Lists of one group that are fetched or wait for their turn. A later report starts the others.
+const STARTED_PER_GROUP: usize = 512;
+/// How many groups can use these limits fully at the same time.
+const GROUPS_AT_ONCE: usize = 4;
+
+static UNLISTED: LogLimit = LogLimit::new();
+
+type TagListKey = (UpstreamId, Epoch, CredentialId, RepositoryName);
+
+#[derive(Debug, Clone)]
+pub(super) enum TagList {
+    /// Sorted. Empty if the upstream does not have the repository.
+    Listed(Arc<[Tag]>),
+    Failed,
+}
+
+/// Fetches and caches lists of tags for reports.
+pub struct TagLists {
+    client: Arc<UpstreamClient>,
+    cached: Remembered<TagListKey, TagList>,
+    /// The upstreams of which a list has just failed. Their other lists are not requested.
+    failing: Remembered<UpstreamId, ()>,
+    flights: SingleFlight<TagListKey, ()>,
+    started: ConcurrencyLimits<GroupId>,
+    running: ConcurrencyLimits<GroupId>,
+}
+
+fn key(Candidate { view, repository, .. }: &Candidate) -> TagListKey {
+    (view.upstream.id, view.upstream.epoch, view.source.credential, repository.clone())
+}
+
+fn weight(_: &TagListKey, list: &TagList) -> u32 {
+    const OVERHEAD: usize = 400;
+    let tags = match list {
+        // A tag is a reference-counted string: its text, two counters and the pointer to it.
+        TagList::Listed(tags) => tags.iter().map(|tag| tag.as_str().len() + 32).sum(),
+        TagList::Failed => 0,
+    };
+    u32::try_from(OVERHEAD + tags).unwrap_or(u32::MAX)
+}
+
+impl TagLists {
+    pub fn new(client: Arc<UpstreamClient>, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            client,
+            failing: Remembered::new(limits::SOURCES_IN_MEMORY, Arc::clone(&clock)),
+            cached: Remembered::weighed(LISTS_MEMORY, clock, weight),
+            flights: SingleFlight::default(),
+            started: ConcurrencyLimits::new(GROUPS_AT_ONCE * STARTED_PER_GROUP, STARTED_PER_GROUP),
+            running: ConcurrencyLimits::new(GROUPS_AT_ONCE * RUNNING_PER_GROUP, RUNNING_PER_GROUP),
+        }
+    }
+
+    /// `None` if the list has not been fetched yet.
+    pub(super) fn get(&self, candidate: &Candidate) -> Option<TagList> {
+        self.cached.get(&key(candidate))
+    }
+
+    /// Fetches the lists that the candidates need. Returns at `until` at the latest; the fetches then continue.
+    pub(super) async fn load(&self, candidates: Vec<&Candidate>, until: Instant) {
+        let mut missing = HashMap::new();
+        for candidate in candidates {
+            if missing.len() < STARTED_PER_GROUP && candidate.tag.is_none() && self.get(candidate).is_none() {
+                missing.insert(key(candidate), candidate);
+            }
+        }
+        let mut fetches = Vec::new();
+        for candidate in missing.into_values() {
+            fetches.push(self.fetch(candidate));
+        }
+        let _ = tokio::time::timeout_at(until, join_all(fetches)).await;
+    }
+
+    async fn fetch(&self, candidate: &Candidate) {
+        let view = Arc::clone(&candidate.view);
+        let repository = candidate.repository.clone();
+        let group = view.other_group.unwrap_or(view.upstream.group);
+        let client = Arc::clone(&self.client);
+        let cached = self.cached.clone();
+        let failing = self.failing.clone();
+        let started = self.started.clone();
+        let running = self.running.clone();
+        let list_key = key(candidate);
+        let work = move |requesters: Requesters| async move {
+            let Some(_started) = started.try_take(&group) else { return };
+            let _running = running.take(&group).await;
+            // The rest of a low rate budget is for pulls.
+            if failing.get(&view.upstream.id).is_some() || client.is_rate_budget_low(&view) {
+                return cached.insert(list_key, TagList::Failed, FAILURE_VALIDITY);
+            }
+            match list_requests::tags(&client, &view, &repository, &Deadline::of(&requesters, LIST_TIMEOUT)).await {
+                Ok(UpstreamAnswer::Here(mut tags)) => {
+                    tags.sort_unstable();
+                    cached.insert(list_key, TagList::Listed(tags.into()), LIST_VALIDITY);
+                }
+                Ok(UpstreamAnswer::NotHere(_)) => {
+                    cached.insert(list_key, TagList::Listed(Arc::default()), LIST_VALIDITY)
+                }
+                Err(error) => {
+                    if UNLISTED.allows() {
+                        warn!(upstream = %view.label, %repository, %error, "a hardened upstream did not list its tags: the adoption report lacks counterparts");
+                    }
+                    failing.insert(view.upstream.id, (), FAILURE_VALIDITY);
+                    cached.insert(list_key, TagList::Failed, FAILURE_VALIDITY);
+                }
+            }
+        };
+        // An abandoned fetch leaves its images unchecked.
+        let _ = self.flights.run_for(Requester::background(group), key(candidate), work).await;
+    }
+}

@@ -1,0 +1,132 @@
+//! The weeks of a report, the pulls in each of them, and the team of an account.
+
+use roadstead_api::PrincipalPulls;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::day::Day;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsRow};
+use roadstead_proto::time::Timestamp;
+
+pub const WEEK_DAYS: u32 = 7;
+
+/// An image as a group pulled it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PulledImage {
+    pub group: GroupId,
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+    /// `None` for pulls by digest.
+    pub tag: Option<Tag>,
+}
+
+/// The pulls of one image by one account.
+#[derive(Debug)]
+pub struct AccountPulls {
+    pub image: PulledImage,
+    pub account: String,
+    pub counts: Counts,
+}
+
+/// The pulls of at most seven days.
+#[derive(Debug)]
+pub struct WeekOfPulls {
+    pub from: Day,
+    /// Inclusive.
+    pub to: Day,
+    pub pulls: Vec<AccountPulls>,
+    /// The tags that an account has looked up without a pull, usually because its clients already had the image.
+    pub lookups: Vec<AccountPulls>,
+    /// False if the query was cut, or if pulls were recorded without their image.
+    pub is_complete: bool,
+}
+
+/// The first and last day of each week in the last `days` days, the newest week first.
+pub fn weeks(today: Day, days: u32) -> Vec<(Day, Day)> {
+    let first = today.before(days.saturating_sub(1));
+    let last_days = (first.0..=today.0).rev().step_by(WEEK_DAYS as usize).map(Day);
+    last_days.map(|last| (last.before(WEEK_DAYS - 1).max(first), last)).collect()
+}
+
+impl WeekOfPulls {
+    /// Takes the sums by group, upstream, image and account.
+    pub fn new(from: Day, to: Day, page: StatisticsPage) -> Self {
+        let StatisticsPage { mut rows, has_next, is_cut } = page;
+        rows.retain(|row| row.counts().pulls > 0 || row.counts().tag_lookups > 0);
+        let is_complete = !has_next && !is_cut && rows.iter().all(|row| !row.repository.is_empty());
+        let parse = |row: StatisticsRow| {
+            let image = PulledImage {
+                group: GroupId(row.group?),
+                upstream: UpstreamId(row.upstream?),
+                repository: row.repository.parse().ok()?,
+                tag: row.tag.parse().ok(),
+            };
+            Some(AccountPulls { image, counts: row.counts(), account: row.account })
+        };
+        let (pulls, lookups) = rows.into_iter().filter_map(parse).partition(|one| one.counts.pulls > 0);
+        Self { from, to, pulls, lookups, is_complete }
+    }
+}
+
+/// The first part of a job's project, or the namespace of a Kubernetes service account. Any other account is a team of its own.
+pub fn team(account: &str) -> &str {
+    let Some(project) = account.strip_prefix("job:") else { return account };
+    let first_part = match project.strip_prefix("system:serviceaccount:") {
+        Some(service_account) => service_account.split_once(':'),
+        None => project.split_once('/'),
+    };
+    first_part.map_or(project, |(team, _)| team)
+}
+
+pub(super) fn principal_pulls(account: &str, counts: Counts) -> PrincipalPulls {
+    PrincipalPulls {
+        principal: account.to_owned(),
+        team: team(account).to_owned(),
+        pulls: counts.pulls,
+        last_pulled_at: Timestamp(counts.last_pulled_at).into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn weeks_end_today_and_do_not_overlap() {
+        for (today, days, expected) in [
+            (100, 14, &[(94, 100), (87, 93)][..]),
+            (100, 8, &[(94, 100), (93, 93)]),
+            (100, 1, &[(100, 100)]),
+            (3, 28, &[(0, 3)]),
+        ] {
+            let found: Vec<_> = weeks(Day(today), days).into_iter().map(|(from, to)| (from.0, to.0)).collect();
+            assert_eq!(found, expected, "{today} {days}");
+        }
+    }
+
+    #[test]
+    fn a_team_is_the_first_part_of_a_project() {
+        for (account, expected) in [
+            ("job:shop/checkout", "shop"),
+            ("job:shop/web/cart", "shop"),
+            ("job:system:serviceaccount:builds:runner", "builds"),
+            ("job:nightly", "nightly"),
+            ("token:shop/ci", "token:shop/ci"),
+            ("anonymous", "anonymous"),
+        ] {
+            assert_eq!(team(account), expected);
+        }
+    }
+
+    #[test]
+    fn a_week_is_incomplete_if_a_limit_was_reached() {
+        let overflow = StatisticsRow { counts: Some(Counts { pulls: 1, ..Counts::default() }), ..Default::default() };
+        for (page, is_complete) in [
+            (StatisticsPage::default(), true),
+            (StatisticsPage { has_next: true, ..StatisticsPage::default() }, false),
+            (StatisticsPage { is_cut: true, ..StatisticsPage::default() }, false),
+            (StatisticsPage { rows: vec![overflow], ..StatisticsPage::default() }, false),
+        ] {
+            assert_eq!(WeekOfPulls::new(Day(1), Day(7), page).is_complete, is_complete);
+        }
+    }
+}

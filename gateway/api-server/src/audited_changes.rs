@@ -1,0 +1,117 @@
+//! Describes changes for the audit log (pure): the names of objects and rules, and no other values.
+
+use roadstead_api::{ObjectLine, RuleChanges};
+use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
+use roadstead_proto::configuration::upstream::Origin;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+
+/// A change as the audit log records it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct AuditedChange {
+    /// Such as `upstream.test`.
+    pub(super) action: &'static str,
+    pub(super) object: ObjectLine,
+    /// The group that the object belongs to.
+    pub(super) group: Option<GroupId>,
+    pub(super) rules: Option<RuleChanges>,
+}
+
+/// The kind of the object is the part of `action` before the dot.
+fn change(action: &'static str, id: Option<u64>, name: Option<&str>, group: Option<GroupId>) -> AuditedChange {
+    let kind = action.split_once('.').map_or(action, |(kind, _)| kind);
+    let object = ObjectLine { kind: kind.to_owned(), id, name: name.map(str::to_owned) };
+    AuditedChange { action, object, group, rules: None }
+}
+
+/// Describes a connection test, of a stored upstream or of a new one. The target is recorded, because connection tests
+/// can be misused to explore a network.
+pub(super) fn tried(group: GroupId, stored: Option<UpstreamId>, at: &Origin) -> AuditedChange {
+    change("upstream.test", stored.map(|id| id.0), Some(at.as_str()), Some(group))
+}
+
+/// The ID of the object that a command has created.
+fn created_id(outcome: &Outcome) -> Option<u64> {
+    match outcome {
+        Outcome::GroupCreated(id) => Some(id.0),
+        Outcome::UpstreamCreated { upstream, .. } | Outcome::UnlinkedUpstreamCreated(upstream) => Some(upstream.0),
+        Outcome::Linked { link, .. } => Some(link.0),
+        Outcome::TokenCreated(id) => Some(id.0),
+        Outcome::IdentityProviderPut(id) => Some(id.0),
+        Outcome::ClaimRulePut(id) => Some(id.0),
+        _ => None,
+    }
+}
+
+/// Describes a change. `snapshot` is the one before the change, which still has the names of deleted objects.
+pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: &Snapshot) -> AuditedChange {
+    let registry = |action, id: RegistryId| {
+        let row = snapshot.registries.get(&id).map(|view| &view.registry);
+        change(action, Some(id.0), row.map(|row| row.name.as_str()), row.map(|row| row.group))
+    };
+    let find_upstream = |id: UpstreamId| {
+        let all = snapshot.registries.values().flat_map(|view| &view.upstreams);
+        all.map(|view| &view.upstream).find(|row| row.id == id)
+    };
+    let upstream = |action, id: UpstreamId| {
+        let row = find_upstream(id);
+        change(action, Some(id.0), row.map(|row| row.settings.name.as_str()), row.map(|row| row.group))
+    };
+    let of_registry = |id: &RegistryId| snapshot.registries.get(id).map(|view| view.registry.group);
+    let created = outcome.and_then(created_id);
+    match command {
+        Command::CreateGroup(path) => change("group.create", created, Some(path.as_str()), created.map(GroupId)),
+        Command::DeleteGroup(id) => change("group.delete", Some(id.0), None, Some(*id)),
+        Command::CreateRegistry(create) => {
+            let (id, group) = match outcome {
+                Some(Outcome::RegistryCreated { registry, group }) => (Some(registry.0), Some(*group)),
+                _ => (None, None),
+            };
+            change("registry.create", id, Some(create.name.as_str()), group)
+        }
+        Command::UpdateRegistry(update) => registry("registry.update", update.id),
+        Command::ReplaceLinks { registry: id, .. } => registry("registry.update", *id),
+        Command::DeleteRegistry(id) => registry("registry.delete", *id),
+        Command::PurgeRegistry(id) => registry("registry.purge", *id),
+        Command::CreateUpstream { registry, settings, .. } => {
+            change("upstream.create", created, Some(&settings.name), of_registry(registry))
+        }
+        Command::CreateUnlinkedUpstream { group, settings } => {
+            change("upstream.create", created, Some(&settings.name), Some(*group))
+        }
+        Command::UpdateUpstream { id, .. } => upstream("upstream.update", *id),
+        Command::ResealCredentials { upstream: id, .. } => upstream("upstream.reseal", *id),
+        Command::DeleteUpstream(id) => upstream("upstream.delete", *id),
+        Command::PurgeUpstream(id) => upstream("upstream.purge", *id),
+        Command::Link { registry, .. } => change("link.create", created, None, of_registry(registry)),
+        Command::MoveLink { id, .. } => change("link.move", Some(id.0), None, None),
+        Command::Unlink(id) => change("link.delete", Some(id.0), None, None),
+        Command::PurgeEntry(entry) => {
+            let name = format!("{}/{}", entry.repository, entry.reference);
+            change("cache_entry.delete", None, Some(&name), find_upstream(entry.upstream).map(|row| row.group))
+        }
+        Command::CreateToken(create) => change("token.create", created, Some(create.name.as_str()), Some(create.group)),
+        Command::SetAdminToken(_) => change("token.rotate", None, Some(ADMIN_TOKEN_NAME), None),
+        Command::RevokeToken(id) => change("token.revoke", Some(id.0), None, None),
+        Command::AddSigningKey { .. } => change("signing_key.add", None, None, None),
+        Command::RetireSigningKey(id) => change("signing_key.retire", Some(id.0), None, None),
+        Command::ResealSigningKey { id, .. } => change("signing_key.reseal", Some(id.0), None, None),
+        Command::PutIdentityProvider { id, settings, .. } => {
+            change("identity_provider.put", id.map(|id| id.0).or(created), Some(settings.name.as_str()), None)
+        }
+        Command::DeleteIdentityProvider(id) => change("identity_provider.delete", Some(id.0), None, None),
+        Command::PutClaimRule { id, settings, .. } => {
+            change("claim_rule.put", id.map(|id| id.0).or(created), None, Some(settings.group))
+        }
+        Command::DeleteClaimRule(id) => change("claim_rule.delete", Some(id.0), None, None),
+        Command::PutGitLab { .. } => change("gitlab.put", None, None, None),
+        Command::DeleteGitLab => change("gitlab.delete", None, None, None),
+        Command::CreateCleanupPolicy { group, .. } => change("cleanup_policy.create", None, None, Some(*group)),
+        Command::UpdateCleanupPolicy(update) => change("cleanup_policy.update", None, None, Some(update.group)),
+        Command::DeleteCleanupPolicy(group) => change("cleanup_policy.delete", None, None, Some(*group)),
+        // The management API never proposes these commands.
+        _ => change("other", None, None, None),
+    }
+}

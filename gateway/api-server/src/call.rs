@@ -1,0 +1,317 @@
+//! The call that a handler receives: the caller, the parameters, and the operations that handlers share.
+
+use std::ops::Deref;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use http::Uri;
+use roadstead_access::authentication::AuthenticatedPrincipal;
+use roadstead_api::{self as api, GroupName, PrincipalLine, RuleChanges, Time};
+use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::configuration::{Configuration, ConfigurationQuota};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::time::Timestamp;
+use roadstead_records::audit::record::ChangeRecord;
+use serde::Serialize;
+use serde_json::Value;
+use tracing::info;
+
+use crate::audited_changes::{AuditedChange, described};
+use crate::error::ApiError;
+use crate::pagination::{ListExtent, PageParams};
+use crate::reply::Reply;
+use crate::services::{
+    AccessServices, Common, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
+};
+
+/// A call of the management API with verified credentials and parsed parameters.
+#[derive(Clone)]
+pub(super) struct Call {
+    pub(super) common: Arc<Common>,
+    pub(super) caller: AuthenticatedPrincipal,
+    /// The ID in the path; null if the path has none.
+    pub(super) id: Value,
+    /// The requested page of a list.
+    pub(super) page: PageParams,
+    /// The names of the parameters in the query and body, for the audit log. Their values may be secret.
+    pub(super) fields: Vec<String>,
+    /// The URL at which clients reach this gateway.
+    pub(super) base: String,
+    pub(super) uri: Uri,
+    pub(super) accepts: Option<http::HeaderValue>,
+    /// The role that the endpoint requires.
+    pub(super) role: Role,
+    pub(super) request: http::HeaderValue,
+    /// The group of the objects that the call is about, for the audit log.
+    pub(super) about: OnceLock<GroupId>,
+}
+
+/// A call with the services of its subject.
+pub(super) struct CallWith<S> {
+    call: Call,
+    pub(super) services: Arc<S>,
+}
+
+impl<S> Deref for CallWith<S> {
+    type Target = Call;
+
+    fn deref(&self) -> &Call {
+        &self.call
+    }
+}
+
+impl<S> Clone for CallWith<S> {
+    fn clone(&self) -> Self {
+        Self { call: self.call.clone(), services: Arc::clone(&self.services) }
+    }
+}
+
+/// The first argument of a handler. Its type selects the services that the handler gets.
+pub(super) trait FromCall: 'static {
+    fn from_call(call: Call, services: &Services) -> Self;
+}
+
+impl FromCall for Call {
+    fn from_call(call: Call, _: &Services) -> Self {
+        call
+    }
+}
+
+macro_rules! calls {
+    ($($name:ident = $services:ty, $field:ident;)*) => {$(
+        pub(super) type $name = CallWith<$services>;
+
+        impl FromCall for $name {
+            fn from_call(call: Call, services: &Services) -> Self {
+                Self { call, services: Arc::clone(&services.$field) }
+            }
+        }
+    )*};
+}
+
+calls! {
+    SettingsCall = SettingsServices, settings;
+    AccessCall = AccessServices, access;
+    ReportCall = ReportServices, reports;
+    DiagnosisCall = DiagnosisServices, diagnosis;
+    MaintenanceCall = MaintenanceServices, maintenance;
+}
+
+impl Call {
+    /// Returns when work for this call has to end: the gateway drains, or the caller has lost the rights that it had.
+    pub(super) fn until_end(&self) -> impl Future<Output = ()> + Send + use<> {
+        let common = Arc::clone(&self.common);
+        let caller = self.caller.clone();
+        async move {
+            let has_lost_rights = |snapshot: &Snapshot| {
+                let current = caller.renewed(snapshot);
+                current.is_none_or(|current| current.role < caller.role || current.group != caller.group)
+            };
+            tokio::select! {
+                () = common.draining.cancelled() => {}
+                () = common.snapshots.wait_until(has_lost_rights) => {}
+            }
+        }
+    }
+
+    pub(super) async fn configuration(&self) -> Result<Configuration, ApiError> {
+        Ok(self.common.configuration().await?)
+    }
+
+    /// Applies a change and records it in the audit log. Returns the configuration after the change.
+    pub(super) async fn change(&self, command: Command) -> Result<(Outcome, Configuration), ApiError> {
+        self.change_openly(command, false).await
+    }
+
+    /// The same. If an admin requests it, the change may let clients without a token pull from an upstream of another group.
+    pub(super) async fn change_openly(
+        &self,
+        command: Command,
+        open_shared_upstreams: bool,
+    ) -> Result<(Outcome, Configuration), ApiError> {
+        self.propose(command, open_shared_upstreams, None).await
+    }
+
+    /// The same for a change whose record names the rules that it adds and removes.
+    pub(super) async fn change_rules(
+        &self,
+        command: Command,
+        rules: Option<RuleChanges>,
+    ) -> Result<(Outcome, Configuration), ApiError> {
+        self.propose(command, false, rules).await
+    }
+
+    async fn propose(
+        &self,
+        command: Command,
+        open_shared_upstreams: bool,
+        rules: Option<RuleChanges>,
+    ) -> Result<(Outcome, Configuration), ApiError> {
+        let principal = self.caller.name();
+        let before = self.common.snapshots.current();
+        let checked = Command::Within {
+            quota: self.room(),
+            open_shared_upstreams: open_shared_upstreams && self.caller.role == Role::Admin,
+            command: Box::new(command.clone()),
+        };
+        let applied = self.common.meta.propose(checked).await;
+        if !matches!(applied, Err(MetaError::Refused(_))) {
+            self.common.changes.fetch_add(1, Ordering::Relaxed);
+        }
+        let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
+        self.record(AuditedChange { rules, ..described(&command, applied.as_ref().ok(), &before) }, outcome).await;
+        info!(request = ?self.request, principal.kind, principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
+        let outcome = applied.map_err(|error| with_names(error, &before))?;
+        Ok((outcome, self.common.after_a_change().await?))
+    }
+
+    /// Checks `if_updated_at` before `command` is proposed, and records a conflict as a refused change.
+    pub(super) async fn refuse_if_changed(
+        &self,
+        command: &Command,
+        expected: Option<&Time>,
+        updated_at: Option<Timestamp>,
+    ) -> Result<(), ApiError> {
+        let checked = check_unchanged(expected, updated_at);
+        if matches!(checked, Err(ApiError::Changed)) {
+            let attempt = described(command, None, &self.common.snapshots.current());
+            self.record(attempt, Refusal::Changed.to_string()).await;
+        }
+        checked
+    }
+
+    /// Records in the audit log what the caller did or tried to do.
+    pub(super) async fn record(&self, what: AuditedChange, outcome: String) {
+        let AuditedChange { action, object, group, rules } = what;
+        let record = ChangeRecord {
+            at: self.common.clock.now(),
+            request: self.request.clone(),
+            principal: PrincipalLine::from(self.caller.name()),
+            group: group.or_else(|| self.about.get().copied()),
+            action: action.to_owned(),
+            object,
+            fields: self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect(),
+            rules,
+            outcome,
+        };
+        self.common.audit.change(record).await;
+    }
+
+    /// How large the configuration may be after a change by this caller.
+    fn room(&self) -> ConfigurationQuota {
+        let total = limits::CONFIGURATION_MAX;
+        let per_group = match self.caller.role {
+            Role::Admin => total,
+            Role::Reader | Role::Maintainer => self.common.limits.configuration_per_group,
+        };
+        ConfigurationQuota { per_group, total }
+    }
+
+    /// Checks that the caller can see the group (else 404) and has the role that the endpoint requires (else 403).
+    pub(super) fn authorise(&self, group: GroupId) -> Result<(), ApiError> {
+        // The first group is kept: it is that of the object that a call changes.
+        let _ = self.about.set(group);
+        if !self.caller.can_see(group) {
+            Err(ApiError::NotFound)
+        } else if !self.caller.has_role(self.role, group) {
+            Err(ApiError::Forbidden)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that the caller is an admin. For objects that belong to no group.
+    pub(super) fn authorise_admin(&self) -> Result<(), ApiError> {
+        if self.caller.role == Role::Admin { Ok(()) } else { Err(ApiError::Forbidden) }
+    }
+
+    /// The number of the object in the path.
+    pub(super) fn id(&self) -> u64 {
+        self.id.as_u64().unwrap_or_default()
+    }
+
+    pub(super) fn group_name(&self) -> Result<GroupName, ApiError> {
+        serde_json::from_value(self.id.clone()).map_err(|_| ApiError::invalid("id"))
+    }
+
+    /// The group in the path, if the caller is authorised for it.
+    pub(super) fn group(&self, configuration: &Configuration) -> Result<Group, ApiError> {
+        let group = find_group(configuration, &self.group_name()?)?;
+        self.authorise(group.id)?;
+        Ok(group.clone())
+    }
+
+    /// The registry with this number, if the caller is authorised for it.
+    pub(super) fn registry(&self, configuration: &Configuration, id: u64) -> Result<Registry, ApiError> {
+        let found = configuration.registries.iter().find(|registry| registry.id == RegistryId(id));
+        let registry = found.ok_or(ApiError::NotFound)?;
+        self.authorise(registry.group)?;
+        Ok(registry.clone())
+    }
+
+    /// The upstream with this number, if the caller is authorised for it.
+    pub(super) fn upstream(&self, configuration: &Configuration, id: u64) -> Result<Upstream, ApiError> {
+        let found = configuration.upstreams.iter().find(|upstream| upstream.id == UpstreamId(id));
+        let upstream = found.ok_or(ApiError::NotFound)?;
+        self.authorise(upstream.group)?;
+        Ok(upstream.clone())
+    }
+
+    /// An upstream that the caller may see because a registry of its group uses it. Only the upstream's own group sees its user name.
+    pub(super) fn shown_upstream(&self, upstream: &Upstream) -> api::Upstream {
+        let shown = api::Upstream::from(upstream);
+        if self.caller.can_see(upstream.group) { shown } else { api::Upstream { username: None, ..shown } }
+    }
+
+    /// Answers with the requested page of a list in memory.
+    pub(super) fn page_of<T, B: Serialize>(
+        &self,
+        all: impl IntoIterator<Item = T>,
+        render: impl Fn(T) -> B,
+    ) -> Result<Reply, ApiError> {
+        let (entries, extent) = self.page.cut(all, render);
+        self.paged(self.page, &entries, extent)
+    }
+
+    /// Answers with one page of a list.
+    pub(super) fn paged<T: Serialize>(
+        &self,
+        page: PageParams,
+        entries: &[T],
+        extent: ListExtent,
+    ) -> Result<Reply, ApiError> {
+        Ok(Reply::json(&entries)?.with(page.headers(extent, &self.base, &self.uri)))
+    }
+}
+
+/// Checks the parameter `if_updated_at`. `updated_at` is `None` if the object no longer exists.
+pub(super) fn check_unchanged(expected: Option<&Time>, updated_at: Option<Timestamp>) -> Result<(), ApiError> {
+    match expected {
+        Some(expected) if Time::parse(expected.as_str()).is_none() => Err(ApiError::invalid("if_updated_at")),
+        Some(expected) if Time::parse(expected.as_str()) != updated_at => Err(ApiError::Changed),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn find_group<'a>(configuration: &'a Configuration, name: &GroupName) -> Result<&'a Group, ApiError> {
+    configuration.groups.iter().find(|group| name.is(group)).ok_or(ApiError::NotFound)
+}
+
+/// Replaces the number of a shared upstream in a refusal by its name. The caller's registry uses it, or an admin is adding it.
+fn with_names(error: MetaError, snapshot: &Snapshot) -> ApiError {
+    if let MetaError::Refused(refusal @ Refusal::OpensSharedUpstream(id)) = &error
+        && let Some(view) = snapshot.upstream(*id)
+    {
+        let reason =
+            refusal.to_string().replace(&format!("upstream {id}"), &format!("upstream `{}`", view.label.with_group()));
+        return ApiError::field(refusal.field().unwrap_or("base"), reason);
+    }
+    error.into()
+}

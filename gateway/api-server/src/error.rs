@@ -1,0 +1,183 @@
+//! Renders errors with the status and body of the contract. All errors of the management API are rendered here.
+
+use axum::body::Body;
+use axum::response::Response;
+use http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::{HeaderValue, StatusCode};
+use roadstead_api::spec::FieldError;
+use roadstead_base::http_server::request_body::BodyError;
+use roadstead_proto::error::ErrorCode;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::refusal::Refusal;
+use serde_json::{Value, json};
+use tracing::warn;
+
+/// Why a call is refused.
+#[derive(Debug)]
+pub(super) enum ApiError {
+    /// Credentials are missing or invalid.
+    Unauthorized,
+    /// The caller's role is too low.
+    Forbidden,
+    /// The object does not exist, or belongs to another group. The two must look alike.
+    NotFound,
+    /// The path exists, but not for this method. Holds the allowed methods.
+    Method(String),
+    /// A parameter is missing or malformed. The text names it.
+    Malformed(String),
+    /// The domain model refuses the value of a field.
+    Refused {
+        field: &'static str,
+        reason: String,
+    },
+    /// The stored password of an upstream cannot be decrypted. The text says why.
+    Sealed(String),
+    /// Another client changed the object at the same time.
+    Changed,
+    Body(BodyError),
+    /// The body is neither JSON nor a form.
+    MediaType,
+    Meta(MetaError),
+    /// The identity provider is unreachable.
+    Identity,
+    /// The metadata has been unreachable for so long that a revoked token could still be accepted.
+    CutOff,
+    /// The store of the audit log does not answer.
+    Audit,
+    /// Too many concurrent queries of the audit log.
+    Busy,
+    /// An internal error. The text is for the log.
+    Internal(String),
+}
+
+impl ApiError {
+    pub(super) fn missing(name: &str) -> Self {
+        Self::Malformed(format!("{name} is missing"))
+    }
+
+    pub(super) fn invalid(name: &str) -> Self {
+        Self::Malformed(format!("{name} is invalid"))
+    }
+
+    pub(super) fn unknown(name: &str) -> Self {
+        Self::Malformed(format!("{name} is unknown"))
+    }
+
+    pub(super) fn field(field: &'static str, reason: impl ToString) -> Self {
+        Self::Refused { field, reason: reason.to_string() }
+    }
+}
+
+impl From<FieldError> for ApiError {
+    fn from(FieldError { field, reason }: FieldError) -> Self {
+        Self::Refused { field, reason }
+    }
+}
+
+impl From<MetaError> for ApiError {
+    fn from(error: MetaError) -> Self {
+        match error {
+            MetaError::Refused(refusal) => refusal.into(),
+            error => Self::Meta(error),
+        }
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        match (refusal.code(), refusal.field()) {
+            _ if refusal == Refusal::Changed => Self::Changed,
+            (ErrorCode::NotFound, _) => Self::NotFound,
+            (_, Some(field)) => Self::field(field, refusal),
+            (_, None) => Self::field("base", refusal),
+        }
+    }
+}
+
+pub(super) fn render(error: &ApiError) -> Response {
+    let (status, body) = rendering(error);
+    let mut response = Response::new(Body::from(body.to_string()));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    match error {
+        ApiError::Unauthorized => {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"roadstead\""));
+        }
+        ApiError::Method(allowed) => {
+            if let Ok(allowed) = HeaderValue::from_str(allowed) {
+                headers.insert(ALLOW, allowed);
+            }
+        }
+        _ if status == StatusCode::SERVICE_UNAVAILABLE => {
+            headers.insert(RETRY_AFTER, limits::RETRY_AFTER_DEFAULT.as_secs().into());
+        }
+        _ => {}
+    }
+    response
+}
+
+fn message(status: StatusCode, text: impl std::fmt::Display) -> (StatusCode, Value) {
+    (status, json!({ "message": format!("{} {text}", status.as_u16()) }))
+}
+
+fn malformed(text: &str) -> (StatusCode, Value) {
+    (StatusCode::BAD_REQUEST, json!({ "error": text }))
+}
+
+fn rendering(error: &ApiError) -> (StatusCode, Value) {
+    match error {
+        ApiError::Unauthorized => message(StatusCode::UNAUTHORIZED, "Unauthorized"),
+        ApiError::Forbidden => message(StatusCode::FORBIDDEN, "Forbidden"),
+        ApiError::NotFound => message(StatusCode::NOT_FOUND, "Not found"),
+        ApiError::Method(_) => message(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"),
+        ApiError::Malformed(text) => malformed(text),
+        ApiError::Refused { field, reason } => (StatusCode::BAD_REQUEST, json!({ "message": { *field: [reason] } })),
+        ApiError::Sealed(why) => rendering(&ApiError::field("password", format_args!("cannot be read ({why})"))),
+        ApiError::Changed => rendering(&ApiError::field("base", Refusal::Changed)),
+        ApiError::Body(BodyError::TooLarge) => {
+            message(StatusCode::PAYLOAD_TOO_LARGE, format_args!("Body longer than {} bytes", limits::API_BODY_MAX))
+        }
+        ApiError::Body(BodyError::Broken) => malformed("the body is incomplete"),
+        ApiError::Body(BodyError::Busy) => {
+            message(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable: too many requests are running")
+        }
+        ApiError::MediaType => message(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "Unsupported Media Type: send application/json, application/x-www-form-urlencoded or multipart/form-data",
+        ),
+        ApiError::Identity => message(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Service Unavailable: the CI system that issued this token is unreachable, so the token cannot be verified",
+        ),
+        ApiError::CutOff => message(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Service Unavailable: this gateway has been disconnected from the metadata nodes for too long to verify a token",
+        ),
+        ApiError::Audit => message(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Service Unavailable: the store of the audit log is unreachable; try again later",
+        ),
+        ApiError::Busy => message(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Service Unavailable: your group has too many running queries of the audit log; try again in a moment",
+        ),
+        ApiError::Meta(error) => {
+            warn!(%error, "a management request failed: no answer from the metadata");
+            match error.code() {
+                ErrorCode::Unavailable | ErrorCode::NotLeader => message(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "Service Unavailable: the metadata nodes are unavailable or have a full disk; a change may or may not have been made",
+                ),
+                _ => {
+                    message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error: the gateway's log has the cause")
+                }
+            }
+        }
+        ApiError::Internal(error) => {
+            warn!(%error, "a management request failed");
+            message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error: the gateway's log has the cause")
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! All cached images of a group with their sizes and pulls. Counting them reads every stored object, so the result is kept.
+
+use std::collections::{BTreeMap, HashMap};
+
+use roadstead_proto::cache::entry::ContentKind;
+use roadstead_proto::cache::object::ReferencedObject;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::time::Timestamp;
+
+use crate::adoption::weeks::{AccountPulls, team};
+
+/// Most images of one listing, and most manifests that it finds by digest.
+const IMAGES_MAX: usize = 100_000;
+const MANIFESTS_MAX: usize = 200_000;
+/// Most counts by tag and by team of one listing.
+const PULL_ROWS_MAX: usize = 200_000;
+
+/// A repository of an upstream.
+pub(super) type ImageKey = (RepositoryName, UpstreamId);
+
+#[derive(Debug, Default)]
+pub(super) struct ListedImage {
+    pub(super) bytes: u64,
+    pub(super) shared_bytes: u64,
+    pub(super) pulls: u64,
+    /// Of its manifests, or of its layers if it has none: other images may use the same layers.
+    last_used: (bool, Timestamp),
+    pub(super) is_hardened: bool,
+    pub(super) is_replaceable: bool,
+    /// When its last pull failed, unless it was used since.
+    pub(super) failed_at: Option<Timestamp>,
+}
+
+impl ListedImage {
+    pub(super) fn last_used(&self) -> Timestamp {
+        self.last_used.1
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ImagePulls {
+    pub(super) tags: BTreeMap<Tag, u64>,
+    pub(super) teams: BTreeMap<String, u64>,
+    /// The hardened image for a tag, as `repository:tag`.
+    pub(super) counterparts: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default)]
+pub struct ImageListing {
+    pub(super) images: BTreeMap<ImageKey, ListedImage>,
+    /// Also of images that are not stored, or that come from upstreams of other groups.
+    pub(super) pulls: HashMap<ImageKey, ImagePulls>,
+    /// Ordered by digest, as the objects are read.
+    manifests: Vec<(Digest, ImageKey)>,
+    pull_rows: usize,
+    pub(super) bytes: u64,
+    pub(super) is_cut: bool,
+    /// The objects and rows of usage that were added, listed or not.
+    pub(super) rows_read: usize,
+}
+
+impl ImageListing {
+    /// `hardened` has the listed upstreams, and whether each is hardened.
+    pub(super) fn add_object(&mut self, object: &ReferencedObject, hardened: &HashMap<UpstreamId, bool>) {
+        self.rows_read += 1;
+        let size = object.stored.size;
+        let is_manifest = object.stored.kind == ContentKind::Manifest;
+        let listed = object.references.iter().zip(&object.last_uses);
+        let listed: Vec<_> = listed.filter(|((upstream, _), _)| hardened.contains_key(upstream)).collect();
+        self.bytes += if listed.is_empty() { 0 } else { size };
+        for &((upstream, repository), used) in &listed {
+            let key = (repository.clone(), *upstream);
+            if self.images.len() >= IMAGES_MAX && !self.images.contains_key(&key) {
+                self.is_cut = true;
+                continue;
+            }
+            if is_manifest && self.manifests.len() < MANIFESTS_MAX {
+                self.manifests.push((object.object.digest, key.clone()));
+            }
+            let image = self.images.entry(key).or_default();
+            image.bytes += size;
+            image.shared_bytes += if listed.len() > 1 { size } else { 0 };
+            image.last_used = image.last_used.max((is_manifest, *used));
+            image.is_hardened = hardened.get(upstream) == Some(&true);
+        }
+    }
+
+    /// To be called after all objects were added.
+    pub(super) fn add_pulls(&mut self, AccountPulls { image, account, counts }: &AccountPulls) {
+        self.rows_read += 1;
+        let key = (image.repository.clone(), image.upstream);
+        if let Some(listed) = self.images.get_mut(&key) {
+            listed.pulls = listed.pulls.saturating_add(counts.pulls);
+            listed.last_used.1 = listed.last_used.1.max(Timestamp(counts.last_pulled_at));
+        }
+        if self.pull_rows >= PULL_ROWS_MAX {
+            self.is_cut = true;
+            return;
+        }
+        let ImagePulls { tags, teams, .. } = self.pulls.entry(key).or_default();
+        let before = tags.len() + teams.len();
+        let of_tag = image.tag.clone().map(|tag| tags.entry(tag).or_default());
+        for sum in of_tag.into_iter().chain([teams.entry(team(account).to_owned()).or_default()]) {
+            *sum = sum.saturating_add(counts.pulls);
+        }
+        self.pull_rows += tags.len() + teams.len() - before;
+    }
+
+    pub(super) fn add_counterpart(&mut self, key: &ImageKey, tag: String, counterpart: String) {
+        if let Some(listed) = self.images.get_mut(key) {
+            listed.is_replaceable = true;
+        }
+        if let Some(pulls) = self.pulls.get_mut(key) {
+            pulls.counterparts.insert(tag, counterpart);
+        }
+    }
+
+    /// To be called after all pulls were added.
+    pub(super) fn add_failure(&mut self, key: &ImageKey, at: Timestamp) {
+        if let Some(listed) = self.images.get_mut(key).filter(|listed| listed.last_used() <= at) {
+            listed.failed_at = listed.failed_at.max(Some(at));
+        }
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.images.len() + self.manifests.len() + self.pull_rows
+    }
+
+    /// The images with a manifest whose digest begins with `start`, each with one such digest.
+    pub(super) fn with_digest(&self, start: &str) -> HashMap<&ImageKey, Digest> {
+        let first = self.manifests.partition_point(|(digest, _)| digest.to_string().as_str() < start);
+        let rest = &self.manifests[first..];
+        let matching = &rest[..rest.partition_point(|(digest, _)| digest.to_string().starts_with(start))];
+        matching.iter().map(|(digest, key)| (key, *digest)).collect()
+    }
+
+    /// A repository whose name, or the last part of it, differs from `text` by one typing error.
+    pub(super) fn similar(&self, text: &str) -> Option<&RepositoryName> {
+        self.images.keys().map(|(name, _)| name).find(|name| {
+            let mut spellings = name.as_str().rsplit('/').take(1).chain([name.as_str()]);
+            spellings.any(|spelling| is_typing_error(spelling.as_bytes(), text.as_bytes()))
+        })
+    }
+}
+
+/// Whether one character is missing, added or replaced, or two neighbours are swapped.
+fn is_typing_error(name: &[u8], typed: &[u8]) -> bool {
+    let start = name.iter().zip(typed).take_while(|(one, other)| one == other).count();
+    let (name, typed) = (&name[start..], &typed[start..]);
+    let end = name.iter().rev().zip(typed.iter().rev()).take_while(|(one, other)| one == other).count();
+    match (&name[..name.len() - end], &typed[..typed.len() - end]) {
+        ([] | [_], [] | [_]) => true,
+        ([first, second], swapped) => swapped == [*second, *first],
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typing_error_is_one_edit() {
+        for (typed, expected) in [
+            ("pyhton", true),
+            ("pyton", true),
+            ("pythons", true),
+            ("pithon", true),
+            ("pytohn3", false),
+            ("ruby", false),
+        ] {
+            assert_eq!(is_typing_error(b"python", typed.as_bytes()), expected, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The server of the management API. The endpoints, the role that each requires, and the JSON types are in `roadstead_api`.
+//!
+//! The router checks a request in this order: the credentials (401), the form of the parameters (400), whether the object exists
+//! for the caller (404), the role of the caller (403), and last the values (400). A handler turns a valid change into a command for
+//! the metadata, which checks unique names and conflicts.
+
+pub mod adoption;
+mod audited_changes;
+mod call;
+mod error;
+mod image_listing;
+mod openapi;
+mod pagination;
+mod params;
+mod presented_token;
+mod progress;
+mod reply;
+pub mod report_cache;
+mod router;
+pub mod services;
+mod v1;
+pub mod v4;
+
+use crate::services::Services;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use axum::response::Response;
+use roadstead_api::endpoints::Operation;
+use roadstead_base::http_server::{IncomingRequest, RequestHandler};
+
+use self::router::Route;
+
+fn routes() -> Vec<Route> {
+    [v4::routes(), v1::routes()].into_iter().flatten().collect()
+}
+
+/// All endpoints that have a handler.
+pub fn endpoints() -> Vec<Operation> {
+    routes().into_iter().map(|route| Operation::clone(&route.endpoint)).collect()
+}
+
+/// Answers requests below `/api`.
+#[derive(Debug, Clone)]
+pub struct Api(Router);
+
+impl Api {
+    pub fn new(services: Services) -> Self {
+        Self(router::router(Arc::new(services), routes()))
+    }
+}
+
+#[async_trait]
+impl RequestHandler for Api {
+    async fn answer(&self, request: IncomingRequest) -> Response {
+        router::serve(self.0.clone(), request).await
+    }
+}

@@ -1,0 +1,139 @@
+//! Reads the parameters of a request from the path, the query, a form or JSON, by their schema in the endpoint.
+//!
+//! `null` counts as absent. If a name occurs more than once, the last one counts.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use http::Method;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use multer::Multipart;
+use roadstead_api::endpoints::{Parameter, ParameterLocation};
+use roadstead_api::schema::{SchemaError, UnknownKeys, conform};
+use serde_json::{Map, Value};
+
+use crate::error::ApiError;
+use crate::presented_token::is_credential;
+
+/// Most name-value pairs that are read from a query or a form.
+const API_PARAMETERS_MAX: usize = 1000;
+
+/// Reads the parameters of an endpoint. `path` holds the decoded path parameters.
+pub(super) async fn read(
+    parameters: &[Parameter],
+    unknown: UnknownKeys,
+    path: &HashMap<String, String>,
+    head: &Parts,
+    body: &Bytes,
+) -> Result<Map<String, Value>, ApiError> {
+    let query = pairs(head.uri.query().unwrap_or_default().as_bytes());
+    let body = if body.is_empty() { Map::new() } else { fields_of_body(head, body).await? };
+    if unknown == UnknownKeys::Reject {
+        let is_known = |name: &str| {
+            is_credential(name)
+                || parameters.iter().any(|one| one.name == name && one.location != ParameterLocation::Path)
+        };
+        if let Some(name) = query.keys().chain(body.keys()).find(|name| !is_known(name)) {
+            return Err(ApiError::unknown(name));
+        }
+    }
+    let mut values = Map::new();
+    for Parameter { name, location, required, schema } in parameters {
+        let value = match location {
+            ParameterLocation::Path => path.get(name).map(|text| Value::String(text.clone())),
+            // An empty number in the query counts as absent, as in `?page=&per_page=`.
+            ParameterLocation::Query => query.get(name).filter(|value| !is_empty_number(schema, value)).cloned(),
+            ParameterLocation::Body => {
+                let in_body = body.get(name).filter(|value| !value.is_null());
+                in_body.or_else(|| query.get(name)).cloned()
+            }
+        };
+        match value.filter(|value| !value.is_null()) {
+            Some(value) => {
+                let value = conform(schema, value, unknown).map_err(|error| match error {
+                    SchemaError::Invalid => ApiError::invalid(name),
+                    SchemaError::UnknownKey(key) => ApiError::unknown(&format!("{name}.{key}")),
+                })?;
+                values.insert(name.clone(), value);
+            }
+            None if *required => return Err(ApiError::missing(name)),
+            None => {}
+        }
+    }
+    let mut changeable = parameters.iter().filter(|one| one.location == ParameterLocation::Body).peekable();
+    if head.method == Method::PATCH && changeable.peek().is_some() {
+        let names: Vec<&str> = changeable.map(|one| one.name.as_str()).collect();
+        if !names.iter().any(|name| values.contains_key(*name)) {
+            let names = names.join(", ");
+            return Err(ApiError::Malformed(format!("{names} are missing, at least one parameter must be provided")));
+        }
+    }
+    Ok(values)
+}
+
+fn is_empty_number(schema: &Value, value: &Value) -> bool {
+    let is_number = match &schema["type"] {
+        Value::Array(types) => types.iter().any(|one| one == "integer"),
+        one => one == "integer",
+    };
+    is_number && value.as_str().is_some_and(|text| text.trim().is_empty())
+}
+
+async fn fields_of_body(head: &Parts, body: &Bytes) -> Result<Map<String, Value>, ApiError> {
+    let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    match media_type.as_str() {
+        "application/json" => match serde_json::from_slice(body) {
+            Ok(Value::Object(object)) => Ok(object),
+            Ok(_) => Err(ApiError::Malformed("the body is not a JSON object".to_owned())),
+            Err(error) => Err(ApiError::Malformed(format!("the body is not JSON: {error}"))),
+        },
+        "application/x-www-form-urlencoded" => Ok(pairs(body)),
+        "multipart/form-data" => parts(content_type, body).await,
+        // Some clients send no `Content-Type`. JSON is then recognised by its first byte.
+        "" if body.first() == Some(&b'{') => {
+            serde_json::from_slice(body).map_err(|error| ApiError::Malformed(format!("the body is not JSON: {error}")))
+        }
+        "" => Ok(pairs(body)),
+        _ => Err(ApiError::MediaType),
+    }
+}
+
+/// Parses a form as `curl --form` sends it. No parameter accepts a file.
+async fn parts(content_type: &str, body: &Bytes) -> Result<Map<String, Value>, ApiError> {
+    let malformed = |error: multer::Error| ApiError::Malformed(format!("the body is not multipart/form-data: {error}"));
+    let boundary = multer::parse_boundary(content_type).map_err(malformed)?;
+    let body = futures::stream::iter([Ok::<_, Infallible>(body.clone())]);
+    let mut form = Multipart::new(body, boundary);
+    let mut fields = Map::new();
+    while let Some(field) = form.next_field().await.map_err(malformed)? {
+        let Some(name) = field.name().map(str::to_owned) else { continue };
+        let is_file = field.file_name().is_some();
+        let value = String::from_utf8(field.bytes().await.map_err(malformed)?.into());
+        match value {
+            _ if is_credential(&name) => {}
+            Ok(value) if !is_file => {
+                fields.insert(name, Value::String(value));
+            }
+            _ => return Err(ApiError::invalid(&name)),
+        }
+    }
+    Ok(fields)
+}
+
+/// Parses a query or a URL-encoded form.
+fn pairs(text: &[u8]) -> Map<String, Value> {
+    let mut fields = Map::new();
+    for (name, value) in url::form_urlencoded::parse(text).take(API_PARAMETERS_MAX) {
+        if !is_credential(&name) {
+            fields.insert(name.into_owned(), Value::String(value.into_owned()));
+        }
+    }
+    fields
+}
+
+#[cfg(test)]
+#[path = "params_tests.rs"]
+mod tests;

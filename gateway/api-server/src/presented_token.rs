@@ -1,0 +1,72 @@
+//! Finds the token of a request in its headers and query parameters (management contract, "Authentication").
+
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use roadstead_access::authentication::credentials::Presented;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
+
+/// In order of precedence.
+const HEADERS: [&str; 2] = ["private-token", "job-token"];
+/// In order of precedence.
+const PARAMETERS: [&str; 3] = ["private_token", "access_token", "job_token"];
+
+/// The token of a request, if there is a readable one.
+pub(super) fn presented(head: &Parts) -> Option<Secret> {
+    let headers = HEADERS.into_iter().find_map(|name| head.headers.get(name));
+    let of_header = headers.and_then(|value| value.to_str().ok()).map(Secret::new);
+    let of_authorization = || {
+        match Presented::parse(head.headers.get(AUTHORIZATION)?.to_str().ok()?)? {
+            Presented::Bearer(secret) => Some(secret),
+            // Basic credentials are not in the contract. Browsers store them, and would add them to requests that other
+            // sites trigger.
+            Presented::Basic(_) => None,
+        }
+    };
+    let of_query = || {
+        let query: Vec<_> = url::form_urlencoded::parse(head.uri.query()?.as_bytes()).collect();
+        let find = |wanted: &str| query.iter().find(|(name, _)| name == wanted);
+        PARAMETERS.into_iter().find_map(find).map(|(_, value)| Secret::new(value.as_ref()))
+    };
+    let found = of_header.or_else(of_authorization).or_else(of_query)?;
+    (1..=limits::PASSWORD_MAX).contains(&found.expose().len()).then_some(found)
+}
+
+/// Whether a parameter of this name always holds a token.
+pub(super) fn is_credential(parameter: &str) -> bool {
+    PARAMETERS.contains(&parameter)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Request;
+
+    use super::*;
+
+    fn of(uri: &str, headers: &[(&str, &str)]) -> Option<String> {
+        let mut request = Request::get(uri);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        presented(&request.body(()).unwrap().into_parts().0).map(|secret| secret.expose().to_owned())
+    }
+
+    #[test]
+    fn a_token_is_found_wherever_the_contract_allows_it() {
+        for (uri, headers, expected) in [
+            ("/", &[("PRIVATE-TOKEN", "a")][..], Some("a")),
+            ("/", &[("Authorization", "Bearer b")], Some("b")),
+            ("/", &[("JOB-TOKEN", "c")], Some("c")),
+            ("/?private_token=d", &[], Some("d")),
+            ("/?x=1&access_token=e", &[], Some("e")),
+            ("/?job_token=f", &[], Some("f")),
+            ("/?private_token=d", &[("JOB-TOKEN", "c")], Some("c")),
+            ("/", &[("Authorization", "Digest x")], None),
+            ("/", &[("Authorization", "Basic dTpw")], None),
+            ("/?private_token=", &[], None),
+            ("/", &[], None),
+        ] {
+            assert_eq!(of(uri, headers).as_deref(), expected, "{uri} {headers:?}");
+        }
+    }
+}

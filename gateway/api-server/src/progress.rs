@@ -1,0 +1,69 @@
+//! Answers that report the progress of long work: one JSON object per line, while the work runs.
+//!
+//! The work ends when the client disconnects or loses its rights, or when the gateway stops. Gateways therefore keep no list of
+//! jobs. All such work can be repeated, and continues where it was.
+
+use std::convert::Infallible;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::stream;
+use serde::Serialize;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// Time between two reports of the same work.
+const REPORT_EVERY: Duration = Duration::from_millis(250);
+
+/// Sends lines to the client.
+#[derive(Debug)]
+pub(super) struct Progress {
+    lines: mpsc::Sender<Bytes>,
+    next_report: Mutex<Instant>,
+}
+
+impl Progress {
+    /// Sends a line, unless the last one was sent just now.
+    pub(super) fn report(&self, line: &impl Serialize) {
+        let now = Instant::now();
+        let mut next = self.next_report.lock().unwrap_or_else(PoisonError::into_inner);
+        if now >= *next {
+            *next = now + REPORT_EVERY;
+            drop(self.lines.try_send(json_line(line)));
+        }
+    }
+
+    /// Sends a line that the client needs. Waits for slow clients.
+    pub(super) async fn send(&self, line: &impl Serialize) {
+        // Fails only if the client has disconnected, which ends the work.
+        let _ = self.lines.send(json_line(line)).await;
+    }
+}
+
+fn json_line(line: &impl Serialize) -> Bytes {
+    let mut json = serde_json::to_vec(line).unwrap_or_default();
+    json.push(b'\n');
+    json.into()
+}
+
+/// Runs `work`, at most until `end`, and returns its lines as a body.
+pub(super) fn body_of<F>(end: impl Future<Output = ()> + Send + 'static, work: impl FnOnce(Progress) -> F) -> Body
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let (sender, mut lines) = mpsc::channel(16);
+    let disconnected = sender.clone();
+    let work = work(Progress { lines: sender, next_report: Mutex::new(Instant::now()) });
+    tokio::spawn(async move {
+        tokio::select! {
+            () = work => {}
+            () = disconnected.closed() => {}
+            () = end => {}
+        }
+    });
+    Body::from_stream(stream::poll_fn(move |context| {
+        lines.poll_recv(context).map(|line| line.map(Ok::<_, Infallible>))
+    }))
+}

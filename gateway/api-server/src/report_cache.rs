@@ -1,0 +1,260 @@
+//! Caches the list of images and the adoption report, because they read many rows of the metadata. A large report is computed
+//! again in the background, while callers get the previous one.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::epoch::Epoch;
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::error::ApiError;
+
+/// Rows of all kept results of one kind, some 100 bytes each.
+const KEPT_ROWS_MAX: u64 = 1_000_000;
+/// A count that reads at most this many rows is cheap: a request waits for it instead of getting an expired result.
+const CHEAP_ROWS_MAX: usize = 500;
+/// A request waits for a count that is this short, if the cache entries have changed.
+const SHORT_COUNT: Duration = Duration::from_millis(200);
+/// An older result would mislead, so a request waits for the new count.
+const EXPIRED_AGE_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// A result, and what it has cost.
+pub(super) struct Count<T> {
+    pub(super) result: Arc<T>,
+    pub(super) rows_read: usize,
+    /// The size of the result.
+    pub(super) rows: usize,
+    /// A result that the next count is expected to complete is not kept.
+    pub(super) is_provisional: bool,
+}
+
+/// Signs of what a result was counted from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct CountSource {
+    /// The number of changes that were made through this gateway.
+    pub(super) changes: u64,
+    /// The number of cache entries of each upstream, if the result depends on them.
+    pub(super) entries: Vec<(UpstreamId, Epoch, u64)>,
+}
+
+impl CountSource {
+    fn has_lost_entries_since(&self, earlier: &Self) -> bool {
+        let current: HashMap<_, _> = self.entries.iter().map(|(id, epoch, count)| (*id, (*epoch, *count))).collect();
+        earlier.entries.iter().any(|(id, old_epoch, old_count)| {
+            current.get(id).is_none_or(|(epoch, count)| epoch != old_epoch || count < old_count)
+        })
+    }
+}
+
+struct KeptCount<T> {
+    count: Count<T>,
+    source: CountSource,
+    counted_at: Instant,
+    took: Duration,
+    is_recounted: AtomicBool,
+}
+
+impl<T> KeptCount<T> {
+    /// Whether the expired result may be returned while the next count runs.
+    fn may_stand_in(&self, source: &CountSource) -> bool {
+        let is_quick = self.count.rows_read <= CHEAP_ROWS_MAX
+            || (self.took < SHORT_COUNT && self.source.entries != source.entries);
+        !is_quick && self.counted_at.elapsed() < EXPIRED_AGE_MAX && !source.has_lost_entries_since(&self.source)
+    }
+}
+
+/// The last result for each key. Clones share their results.
+pub struct ReportCache<K, T> {
+    kept: Cache<K, Arc<KeptCount<T>>>,
+    slots: ConcurrencyLimits<GroupId>,
+    cheap_lifetime: Duration,
+}
+
+impl<K, T> Clone for ReportCache<K, T> {
+    fn clone(&self) -> Self {
+        Self { kept: self.kept.clone(), slots: self.slots.clone(), cheap_lifetime: self.cheap_lifetime }
+    }
+}
+
+impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache<K, T> {
+    /// Each count takes one of `slots`. The result of a cheap one is kept for `cheap_lifetime` while its entries stay the same.
+    pub fn new(slots: ConcurrencyLimits<GroupId>, cheap_lifetime: Duration) -> Self {
+        let weigh = |_: &K, kept: &Arc<KeptCount<T>>| u32::try_from(1 + kept.count.rows).unwrap_or(u32::MAX);
+        Self { kept: Cache::weighed(KEPT_ROWS_MAX, weigh), slots, cheap_lifetime }
+    }
+
+    /// The kept result, else that of `count`. An expired result is returned while `count` runs in the background, until `end`.
+    /// `group` is that of the caller.
+    pub(super) async fn get<F>(
+        &self,
+        key: K,
+        source: CountSource,
+        group: GroupId,
+        count: impl FnOnce() -> F,
+        end: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<Arc<T>, ApiError>
+    where
+        F: Future<Output = Result<Count<T>, ApiError>> + Send + 'static,
+    {
+        match self.kept_for(&key, &source) {
+            Some(kept) if self.is_current(&kept, &source) => Ok(Arc::clone(&kept.count.result)),
+            Some(kept) if kept.may_stand_in(&source) => {
+                let result = Arc::clone(&kept.count.result);
+                if !kept.is_recounted.swap(true, Ordering::Relaxed) {
+                    let recount = self.clone().count(key, source, group, count());
+                    tokio::spawn(async move {
+                        tokio::select! {
+                            () = end => {}
+                            counted = recount => if let Err(error) = counted {
+                                debug!(?error, "a count in the background failed: the next request starts another");
+                            }
+                        }
+                        kept.is_recounted.store(false, Ordering::Relaxed);
+                    });
+                }
+                Ok(result)
+            }
+            _ => self.clone().count(key, source, group, count()).await,
+        }
+    }
+
+    async fn count(
+        self,
+        key: K,
+        source: CountSource,
+        group: GroupId,
+        count: impl Future<Output = Result<Count<T>, ApiError>>,
+    ) -> Result<Arc<T>, ApiError> {
+        let _slot = self.slots.take(&group).await;
+        // The previous holder of the slot may have counted the same.
+        if let Some(kept) = self.kept_for(&key, &source).filter(|kept| self.is_current(kept, &source)) {
+            return Ok(Arc::clone(&kept.count.result));
+        }
+        let start = Instant::now();
+        let count = count.await?;
+        let result = Arc::clone(&count.result);
+        if !count.is_provisional && self.kept.get(&key).is_none_or(|other| other.source.changes <= source.changes) {
+            let is_recounted = AtomicBool::new(false);
+            let kept = KeptCount { count, source, counted_at: Instant::now(), took: start.elapsed(), is_recounted };
+            self.kept.insert(key, Arc::new(kept));
+        }
+        Ok(result)
+    }
+
+    /// A change ends all results, also those that are being counted.
+    fn kept_for(&self, key: &K, source: &CountSource) -> Option<Arc<KeptCount<T>>> {
+        self.kept.get(key).filter(|kept| kept.source.changes == source.changes)
+    }
+
+    fn is_current(&self, kept: &KeptCount<T>, source: &CountSource) -> bool {
+        let has_same_entries = kept.source.entries == source.entries;
+        let age = kept.counted_at.elapsed();
+        if kept.count.rows_read <= CHEAP_ROWS_MAX {
+            has_same_entries && age < self.cheap_lifetime
+        } else {
+            age < lifetime(kept.took, has_same_entries)
+        }
+    }
+}
+
+/// A multiple of the time that the count took, so that a large cache is not counted all the time.
+fn lifetime(took: Duration, has_same_entries: bool) -> Duration {
+    if has_same_entries {
+        (took * 100).clamp(Duration::from_secs(1), Duration::from_secs(60))
+    } else {
+        (took * 10).min(Duration::from_secs(5))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MANY: usize = CHEAP_ROWS_MAX + 1;
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn counts() -> ReportCache<(), &'static str> {
+        ReportCache::new(ConcurrencyLimits::new(4, 2), Duration::ZERO)
+    }
+
+    /// What a request gets if a count would have this result.
+    async fn get(
+        counts: &ReportCache<(), &'static str>,
+        changes: u64,
+        rows_read: usize,
+        result: &'static str,
+    ) -> &'static str {
+        let source = CountSource { changes, entries: Vec::new() };
+        let count =
+            || std::future::ready(Ok(Count { result: Arc::new(result), rows_read, rows: 1, is_provisional: false }));
+        *counts.get((), source, GroupId(1), count, std::future::pending()).await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_expired_result_is_returned_while_one_count_runs_in_the_background() {
+        let counts = counts();
+        get(&counts, 0, MANY, "old").await;
+        tokio::time::advance(MINUTE).await;
+        assert_eq!(get(&counts, 0, MANY, "new").await, "old");
+        while get(&counts, 0, MANY, "needless").await == "old" {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(get(&counts, 0, MANY, "needless").await, "new");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_after_a_change_for_a_cheap_count_and_after_a_long_time() {
+        for (changes, rows_read, age) in [(1, MANY, Duration::ZERO), (0, 1, Duration::ZERO), (0, MANY, EXPIRED_AGE_MAX)]
+        {
+            let counts = counts();
+            get(&counts, 0, rows_read, "old").await;
+            tokio::time::advance(age).await;
+            assert_eq!(get(&counts, changes, rows_read, "new").await, "new", "{changes} {rows_read} {age:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_a_short_count_of_new_entries_and_for_any_count_after_a_deletion() {
+        for (took, epoch, entries, expected) in
+            [(10, 1, 5, "old"), (10, 1, 6, "new"), (900, 1, 6, "old"), (900, 1, 4, "new"), (900, 2, 6, "new")]
+        {
+            let counts = counts();
+            let mut answer = "";
+            for (epoch, entries, result) in [(1, 5, "old"), (epoch, entries, "new")] {
+                let source = CountSource { changes: 0, entries: vec![(UpstreamId(1), Epoch(epoch), entries)] };
+                let count = move || async move {
+                    tokio::time::advance(Duration::from_millis(took)).await;
+                    Ok(Count { result: Arc::new(result), rows_read: MANY, rows: 1, is_provisional: false })
+                };
+                answer = *counts.get((), source, GroupId(1), count, std::future::pending()).await.unwrap();
+                tokio::time::advance(MINUTE).await;
+            }
+            assert_eq!(answer, expected, "{took} {epoch} {entries}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_provisional_result_is_not_kept() {
+        let counts = counts();
+        let source = CountSource { changes: 0, entries: Vec::new() };
+        let count = Count { result: Arc::new("provisional"), rows_read: MANY, rows: 1, is_provisional: true };
+        counts.get((), source, GroupId(1), || std::future::ready(Ok(count)), std::future::pending()).await.unwrap();
+        assert_eq!(get(&counts, 0, MANY, "new").await, "new");
+    }
+
+    #[test]
+    fn a_result_expires_within_five_seconds_of_new_entries() {
+        for (took, has_same_entries, expected) in
+            [(2, false, 20), (2, true, 1000), (300, true, 30_000), (9000, false, 5000), (9000, true, 60_000)]
+        {
+            assert_eq!(lifetime(Duration::from_millis(took), has_same_entries), Duration::from_millis(expected));
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Handles a request: verifies the caller, reads the parameters, calls the handler and renders the answer.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, LazyLock, OnceLock};
+
+use axum::Router;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, MethodRouter, get, on};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{Extensions, HeaderValue, Request, Uri};
+use roadstead_access::authentication::AuthenticatedPrincipal;
+use roadstead_access::authentication::error::AuthError;
+use roadstead_api::endpoints::{Endpoint, Operation, PageFields, Parameter};
+use roadstead_base::http_server::{Authorized, IncomingRequest, request_body};
+use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
+use roadstead_proto::limits;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use crate::call::{Call, FromCall};
+use crate::error::{ApiError, render};
+use crate::pagination::PageParams;
+use crate::reply::Reply;
+use crate::services::{Common, DiagnosisServices, Services};
+use crate::{openapi, params, presented_token};
+
+/// Takes the parameters of the query or body as an object.
+type Handler<C = Call> =
+    Arc<dyn Fn(C, &Services, Map<String, Value>) -> BoxFuture<'static, Result<Reply, ApiError>> + Send + Sync>;
+
+/// A call without credentials.
+pub(super) struct AnonymousCall {
+    pub(super) common: Arc<Common>,
+    pub(super) services: Arc<DiagnosisServices>,
+    pub(super) client: IpAddr,
+    /// Whether the gateway's own setting lets this client pull without a token.
+    pub(super) is_anonymous_pull_on: bool,
+}
+
+/// An endpoint and its handler.
+#[derive(Clone)]
+pub(super) struct Route {
+    pub(super) endpoint: Arc<Operation>,
+    /// Generated from the schemas on the first call, because that would prolong every start.
+    parameters: Arc<OnceLock<Vec<Parameter>>>,
+    handler: Handler,
+    /// For calls without credentials. Most endpoints refuse them.
+    anonymous: Option<Handler<AnonymousCall>>,
+}
+
+impl Route {
+    /// An endpoint without parameters in the query or body, except for those of pages.
+    pub(super) fn new<C: FromCall, I, R, F>(
+        endpoint: Endpoint<I, (), R>,
+        handler: impl Fn(C) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
+    {
+        let handler: Handler = Arc::new(move |call, services, _| Box::pin(handler(C::from_call(call, services))));
+        Self { endpoint: Arc::new(endpoint.operation), parameters: Arc::default(), handler, anonymous: None }
+    }
+
+    /// An endpoint whose handler takes the parameters of the query or body as a `T`.
+    pub(super) fn with<C: FromCall, I, T, R, F>(
+        endpoint: Endpoint<I, T, R>,
+        handler: impl Fn(C, T) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        T: DeserializeOwned + 'static,
+        F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
+    {
+        Self {
+            endpoint: Arc::new(endpoint.operation),
+            parameters: Arc::default(),
+            handler: parsing(move |call, services, fields| handler(C::from_call(call, services), fields)),
+            anonymous: None,
+        }
+    }
+
+    /// Also answers calls without credentials. Only for a GET request with all its parameters in the query.
+    pub(super) fn or_anonymous<T, F>(self, handler: impl Fn(AnonymousCall, T) -> F + Send + Sync + 'static) -> Self
+    where
+        T: DeserializeOwned + 'static,
+        F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
+    {
+        Self { anonymous: Some(parsing(move |call, _, fields| handler(call, fields))), ..self }
+    }
+}
+
+/// Passes the parameters to a handler as a `T`.
+fn parsing<C, T, F>(handler: impl Fn(C, &Services, T) -> F + Send + Sync + 'static) -> Handler<C>
+where
+    T: DeserializeOwned + 'static,
+    F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
+{
+    Arc::new(move |call, services, parameters| match serde_json::from_value(parameters.into()) {
+        Ok(parameters) => Box::pin(handler(call, services, parameters)),
+        Err(error) => Box::pin(std::future::ready(Err(ApiError::Malformed(error.to_string())))),
+    })
+}
+
+pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
+    let endpoints: Vec<Operation> = routes.iter().map(|route| Operation::clone(&route.endpoint)).collect();
+    // Built on the first request for it. Most gateways never receive one, and it takes longer than the rest of the
+    // start.
+    let document = Arc::new(LazyLock::new(move || Bytes::from(openapi::document(&endpoints).to_string())));
+    let mut by_path: HashMap<&'static str, (MethodRouter<Arc<Services>>, Vec<String>)> = HashMap::new();
+    for route in routes {
+        let path = route.endpoint.path;
+        let method = route.endpoint.method.clone();
+        let (methods, names) = by_path.remove(path).unwrap_or_default();
+        let Ok(filter) = MethodFilter::try_from(method.clone()) else { continue };
+        let answer = move |State(services): State<Arc<Services>>,
+                           path: Result<Path<HashMap<String, String>>, PathRejection>,
+                           request: Request<axum::body::Body>| {
+            let route = route.clone();
+            async move {
+                match answer(services, &route, path, request).await {
+                    Ok(reply) => reply.render(&route.endpoint),
+                    Err(error) => render(&error),
+                }
+            }
+        };
+        let mut names = names;
+        names.push(method.to_string());
+        by_path.insert(path, (methods.merge(on(filter, answer)), names));
+    }
+    let mut router = Router::new();
+    for (path, (methods, names)) in by_path {
+        let allowed = names.join(", ");
+        let other = move || async move { not_for(&allowed) };
+        router = router.route(path, methods.fallback(other));
+    }
+    let describe =
+        move || async move { ([(CONTENT_TYPE, "application/json")], Bytes::clone(&document)).into_response() };
+    let router = router.route(openapi::PATH, get(describe).fallback(|| async { not_for("GET") }));
+    router.fallback(|| async { render(&ApiError::NotFound) }).with_state(services)
+}
+
+fn not_for(allowed: &str) -> Response {
+    render(&ApiError::Method(allowed.to_owned()))
+}
+
+/// Removes a slash at the end of the path, which is tolerated. Returns `None` if there is none.
+pub(super) fn without_last_slash(uri: &Uri) -> Option<Uri> {
+    let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty())?;
+    let target = match uri.query() {
+        Some(query) => format!("{path}?{query}"),
+        None => path.to_owned(),
+    };
+    target.parse().ok()
+}
+
+async fn answer(
+    services: Arc<Services>,
+    route: &Route,
+    path: Result<Path<HashMap<String, String>>, PathRejection>,
+    request: Request<axum::body::Body>,
+) -> Result<Reply, ApiError> {
+    let (head, body) = request.into_parts();
+    let parameters = route.parameters.get_or_init(|| route.endpoint.parameters());
+    let unknown = route.endpoint.unknown_parameters();
+    if let Some(handler) = route.anonymous.as_ref().filter(|_| presented_token::presented(&head).is_none()) {
+        let parameters = params::read(parameters, unknown, &HashMap::new(), &head, &Bytes::new()).await?;
+        let is_anonymous_pull_on = services.common.anonymous_pull.applies(&head);
+        return handler(
+            AnonymousCall {
+                common: Arc::clone(&services.common),
+                services: Arc::clone(&services.diagnosis),
+                client: client_of(&head.extensions),
+                is_anonymous_pull_on,
+            },
+            &services,
+            parameters,
+        )
+        .await;
+    }
+    let caller = signed_in(&services, &head).await?;
+    let path = match path {
+        Ok(Path(path)) => path,
+        Err(PathRejection::MissingPathParams(_)) => HashMap::new(),
+        // The path parameter is not valid text.
+        Err(_) => return Err(ApiError::invalid("id")),
+    };
+    // The body is read only if the endpoint uses it.
+    let owner = BufferOwner::Group(caller.group);
+    let body = if route.endpoint.takes_body() {
+        request_body::read(body, Buffer::new(&services.router.buffers, owner)).await.map_err(ApiError::Body)?
+    } else {
+        Bytes::new()
+    };
+    let mut parameters = params::read(parameters, unknown, &path, &head, &body).await?;
+    // A client may take its time with the body, and lose its rights meanwhile.
+    let caller = caller.renewed(&services.common.snapshots.current()).ok_or(ApiError::Unauthorized)?;
+    let id = parameters.remove("id").unwrap_or_default();
+    let page = ["page", "per_page"].map(|name| parameters.get(name).and_then(Value::as_i64));
+    let page = PageFields { page: page[0], per_page: page[1] };
+    let request = head.extensions.get::<RequestOrigin>().map(|origin| origin.id.clone());
+    let call = Call {
+        base: services.router.public_url.of(&head),
+        common: Arc::clone(&services.common),
+        caller,
+        id,
+        page: PageParams::new(page),
+        fields: parameters.keys().cloned().collect(),
+        accepts: head.headers.get(http::header::ACCEPT).cloned(),
+        uri: head.uri,
+        role: route.endpoint.role,
+        request: request.unwrap_or_else(|| HeaderValue::from_static("-")),
+        about: OnceLock::new(),
+    };
+    (route.handler)(call, &services, parameters).await
+}
+
+/// What an API request's extensions hold of its [`IncomingRequest`].
+#[derive(Debug, Clone)]
+pub(super) struct RequestOrigin {
+    id: HeaderValue,
+    client: IpAddr,
+    authorized: Authorized,
+}
+
+fn client_of(extensions: &Extensions) -> IpAddr {
+    extensions.get::<RequestOrigin>().map_or(Ipv4Addr::UNSPECIFIED.into(), |origin| origin.client)
+}
+
+async fn signed_in(services: &Services, head: &Parts) -> Result<AuthenticatedPrincipal, ApiError> {
+    let token = presented_token::presented(head).ok_or(ApiError::Unauthorized)?;
+    if services.common.snapshots.disconnected_for() > limits::MAX_DISCONNECTED_AUTH {
+        return Err(ApiError::CutOff);
+    }
+    let snapshot = services.common.snapshots.current();
+    let origin = head.extensions.get::<RequestOrigin>();
+    let client = client_of(&head.extensions);
+    match services.router.authenticator.sign_in_to_manage(&token, &snapshot, client, services.common.clock.now()).await
+    {
+        Ok(signed) => {
+            services.router.usage.used(&signed);
+            if let Some(origin) = origin {
+                origin.authorized.set(true);
+            }
+            Ok(signed)
+        }
+        Err(AuthError::Unavailable(_)) => Err(ApiError::Identity),
+        Err(AuthError::NoRule(_)) => Err(ApiError::Unauthorized),
+        Err(AuthError::Malformed | AuthError::Unknown) => {
+            if let Some(RequestOrigin { id, client, .. }) = origin {
+                services.router.refused_sign_ins.add(*client, id).await;
+            }
+            Err(ApiError::Unauthorized)
+        }
+    }
+}
+
+/// Answers a request below `/api`.
+pub(super) async fn serve(router: Router, request: IncomingRequest) -> Response {
+    use tower::ServiceExt as _;
+    let IncomingRequest { mut head, body, id, client, authorized } = request;
+    head.extensions.insert(RequestOrigin { id, client, authorized });
+    if let Some(uri) = without_last_slash(&head.uri) {
+        head.uri = uri;
+    }
+    router.oneshot(Request::from_parts(head, body)).await.unwrap_or_else(|never| match never {})
+}

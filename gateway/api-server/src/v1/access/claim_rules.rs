@@ -1,0 +1,99 @@
+//! Claim rules: which ID tokens of a provider are accepted, and with which group and role: I2.
+
+use std::collections::BTreeMap;
+
+use roadstead_api::{ClaimRule, ClaimRuleFields, v1};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::identity_provider::{self, Claim, ClaimRuleSettings, Claims};
+use roadstead_proto::configuration::registry::{ClaimRuleId, IdentityProviderId};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+
+use crate::call::{Call, find_group};
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v4::registries::unexpected;
+
+/// Most claim rules of one provider by default. Each rule is tried when a job signs in.
+const CLAIM_RULES_PER_PROVIDER: usize = 200;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(v1::LIST_CLAIM_RULES, list),
+        Route::with(v1::CREATE_CLAIM_RULE, create),
+        Route::new(v1::SHOW_CLAIM_RULE, show),
+        Route::with(v1::REPLACE_CLAIM_RULE, replace),
+        Route::new(v1::DELETE_CLAIM_RULE, delete),
+    ]
+}
+
+fn claims(fields: &BTreeMap<String, String>) -> Result<Claims, ApiError> {
+    let refused = |reason: &dyn std::fmt::Display| ApiError::field("claims", reason);
+    let parse = |(name, value): (&String, &String)| {
+        Ok(Claim {
+            name: name.parse().map_err(|error| refused(&format_args!("a name {error}")))?,
+            value: value.parse().map_err(|error| refused(&format_args!("{name} {error}")))?,
+        })
+    };
+    let claims = fields.iter().take(limits::CLAIMS_PER_RULE_MAX + 1).map(parse).collect::<Result<_, ApiError>>()?;
+    Claims::new(claims).map_err(|error| refused(&error))
+}
+
+fn settings(fields: &ClaimRuleFields, configuration: &Configuration) -> Result<ClaimRuleSettings, ApiError> {
+    let provider = IdentityProviderId(fields.provider_id);
+    if !configuration.identity_providers.iter().any(|other| other.id == provider) {
+        return Err(ApiError::NotFound);
+    }
+    Ok(ClaimRuleSettings {
+        provider,
+        group: find_group(configuration, &fields.group_id)?.id,
+        claims: claims(&fields.claims)?,
+        role: fields.role.into(),
+    })
+}
+
+fn find(configuration: &Configuration, id: ClaimRuleId) -> Result<&identity_provider::ClaimRule, ApiError> {
+    configuration.claim_rules.iter().find(|rule| rule.id == id).ok_or(ApiError::NotFound)
+}
+
+async fn list(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let configuration = call.configuration().await?;
+    Reply::json(&configuration.claim_rules.iter().map(ClaimRule::from).collect::<Vec<_>>())
+}
+
+async fn show(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let id = ClaimRuleId(call.id());
+    Reply::json(&ClaimRule::from(find(&call.configuration().await?, id)?))
+}
+
+async fn create(call: Call, fields: ClaimRuleFields) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let settings = settings(&fields, &call.configuration().await?)?;
+    put(&call, None, settings).await
+}
+
+async fn replace(call: Call, fields: ClaimRuleFields) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let id = ClaimRuleId(call.id());
+    let configuration = call.configuration().await?;
+    find(&configuration, id)?;
+    let settings = settings(&fields, &configuration)?;
+    put(&call, Some(id), settings).await
+}
+
+async fn put(call: &Call, id: Option<ClaimRuleId>, settings: ClaimRuleSettings) -> Result<Reply, ApiError> {
+    let at_most = CLAIM_RULES_PER_PROVIDER;
+    let (outcome, configuration) = call.change(Command::PutClaimRule { id, settings, at_most }).await?;
+    let Outcome::ClaimRulePut(id) = outcome else { return Err(unexpected(&outcome)) };
+    Reply::json(&ClaimRule::from(find(&configuration, id)?))
+}
+
+async fn delete(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    call.change(Command::DeleteClaimRule(ClaimRuleId(call.id()))).await?;
+    Ok(Reply::empty())
+}

@@ -1,0 +1,53 @@
+//! Certificates and tokens that expire: E1.
+
+use roadstead_api::{Expiry, v1};
+use roadstead_base::telemetry::expiry::Expiring;
+use roadstead_cache::upkeep::expiry_watch;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::token::Role;
+
+use crate::call::AccessCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![Route::new(v1::LIST_EXPIRIES, list)]
+}
+
+async fn list(call: AccessCall) -> Result<Reply, ApiError> {
+    let snapshot = call.common.snapshots.current();
+    let now = call.common.clock.now();
+    let caller = &call.caller;
+    let is_visible = |expiring: &Expiring| match expiring {
+        _ if caller.role == Role::Admin => true,
+        // Clients receive this chain anyway. The names of other files contain hosts of other groups.
+        Expiring::File(name) => name == "server",
+        Expiring::UpstreamCa { group, .. } => caller.can_see(*group),
+        Expiring::Token { name, group, .. } => {
+            caller.token().is_some_and(|own| own.name == *name && own.group == *group)
+        }
+    };
+    let mut all = [call.services.expiries.files(), expiry_watch::tokens(&snapshot)].concat();
+    all.retain(|(expiring, _)| is_visible(expiring));
+    all.extend(expiry_watch::authorities(&snapshot, is_visible));
+    all.sort_by_cached_key(|(expiring, at)| (*at, expiring.name(), kind_and_group(expiring)));
+    call.page_of(all, |(expiring, at)| {
+        let (kind, group) = kind_and_group(&expiring);
+        Expiry {
+            kind: kind.to_owned(),
+            name: expiring.name(),
+            group_id: group.map(|group| group.0),
+            expires_at: at.into(),
+            days_left: now.days_until(at),
+        }
+    })
+}
+
+fn kind_and_group(expiring: &Expiring) -> (&'static str, Option<GroupId>) {
+    match expiring {
+        Expiring::File(_) => ("certificate", None),
+        Expiring::UpstreamCa { group, .. } => ("certificate", Some(*group)),
+        Expiring::Token { group, .. } => ("token", Some(*group)),
+    }
+}

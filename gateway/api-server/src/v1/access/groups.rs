@@ -1,0 +1,54 @@
+//! Groups: G1 to G4.
+
+use std::collections::HashSet;
+
+use roadstead_api::{self as api, GroupFields, GroupName, v1};
+use roadstead_proto::configuration::registry::{Group, GroupId};
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+
+use crate::call::{Call, find_group};
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v1::settings::upstreams::used_by;
+use crate::v4::registries::unexpected;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(v1::LIST_GROUPS, list),
+        Route::with(v1::CREATE_GROUP, create),
+        Route::new(v1::SHOW_GROUP, show),
+        Route::new(v1::DELETE_GROUP, delete),
+    ]
+}
+
+async fn list(call: Call) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let used = used_by(&configuration, call.caller.group);
+    let upstreams = configuration.upstreams.iter().filter(|upstream| used.contains(&upstream.id));
+    let sharing: HashSet<GroupId> = upstreams.map(|upstream| upstream.group).collect();
+    let is_visible = |group: &&Group| call.caller.can_see(group.id) || sharing.contains(&group.id);
+    let visible = configuration.groups.iter().filter(is_visible);
+    call.page_of(visible, api::Group::from)
+}
+
+async fn create(call: Call, fields: GroupFields) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let invalid =
+        |_| ApiError::field("path", "must be letters, digits, `_`, `-` and `.`, divided by `/`, and not a number");
+    let (outcome, configuration) = call.change(Command::CreateGroup(fields.path.parse().map_err(invalid)?)).await?;
+    let Outcome::GroupCreated(id) = outcome else { return Err(unexpected(&outcome)) };
+    Reply::json(&api::Group::from(find_group(&configuration, &GroupName::Id(id.0))?))
+}
+
+async fn show(call: Call) -> Result<Reply, ApiError> {
+    Reply::json(&api::Group::from(&call.group(&call.configuration().await?)?))
+}
+
+async fn delete(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let group = call.group(&call.configuration().await?)?;
+    call.change(Command::DeleteGroup(group.id)).await?;
+    Ok(Reply::empty())
+}

@@ -1,0 +1,86 @@
+//! Identity providers whose ID tokens are accepted: I1.
+
+use roadstead_api::{IdentityProvider, IdentityProviderFields, v1};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::identity_provider::{self, Jwks, ProviderSettings};
+use roadstead_proto::configuration::registry::IdentityProviderId;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+
+use crate::call::Call;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v4::registries::unexpected;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(v1::LIST_IDENTITY_PROVIDERS, list),
+        Route::with(v1::CREATE_IDENTITY_PROVIDER, create),
+        Route::new(v1::SHOW_IDENTITY_PROVIDER, show),
+        Route::with(v1::REPLACE_IDENTITY_PROVIDER, replace),
+        Route::new(v1::DELETE_IDENTITY_PROVIDER, delete),
+    ]
+}
+
+fn settings(fields: &IdentityProviderFields) -> Result<ProviderSettings, ApiError> {
+    fn parse<T: std::str::FromStr<Err: ToString>>(name: &'static str, text: &str) -> Result<T, ApiError> {
+        text.parse().map_err(|error: T::Err| ApiError::field(name, error))
+    }
+    Ok(ProviderSettings {
+        name: parse("name", &fields.name)?,
+        kind: fields.kind.into(),
+        issuer: parse("issuer", &fields.issuer)?,
+        audience: parse("audience", &fields.audience)?,
+        jwks: match fields.jwks_url.as_deref().filter(|text| !text.is_empty()) {
+            Some(text) => Jwks::Url(parse("jwks_url", text)?),
+            None => Jwks::Discovery,
+        },
+    })
+}
+
+fn find(
+    configuration: &Configuration,
+    id: IdentityProviderId,
+) -> Result<&identity_provider::IdentityProvider, ApiError> {
+    configuration.identity_providers.iter().find(|provider| provider.id == id).ok_or(ApiError::NotFound)
+}
+
+async fn list(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let configuration = call.configuration().await?;
+    Reply::json(&configuration.identity_providers.iter().map(IdentityProvider::from).collect::<Vec<_>>())
+}
+
+async fn show(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let id = IdentityProviderId(call.id());
+    Reply::json(&IdentityProvider::from(find(&call.configuration().await?, id)?))
+}
+
+async fn create(call: Call, fields: IdentityProviderFields) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    put(&call, None, &fields).await
+}
+
+async fn replace(call: Call, fields: IdentityProviderFields) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let id = IdentityProviderId(call.id());
+    find(&call.configuration().await?, id)?;
+    put(&call, Some(id), &fields).await
+}
+
+async fn put(call: &Call, id: Option<IdentityProviderId>, fields: &IdentityProviderFields) -> Result<Reply, ApiError> {
+    let settings = settings(fields)?;
+    let at_most = limits::IDENTITY_PROVIDERS_MAX;
+    let (outcome, configuration) = call.change(Command::PutIdentityProvider { id, settings, at_most }).await?;
+    let Outcome::IdentityProviderPut(id) = outcome else { return Err(unexpected(&outcome)) };
+    Reply::json(&IdentityProvider::from(find(&configuration, id)?))
+}
+
+async fn delete(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    call.change(Command::DeleteIdentityProvider(IdentityProviderId(call.id()))).await?;
+    Ok(Reply::empty())
+}

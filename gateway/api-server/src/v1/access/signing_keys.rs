@@ -1,0 +1,84 @@
+//! Keys that sign Roadstead's own short-lived JWTs: K1 to K3.
+
+use roadstead_api::{SigningKey, Time, v1};
+use roadstead_base::secrets::encryption::Purpose;
+use roadstead_base::secrets::jwt_algorithms;
+use roadstead_proto::configuration::registry::SigningKeyId;
+use roadstead_proto::configuration::{Configuration, token};
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+
+use crate::call::AccessCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v4::registries::unexpected;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(v1::LIST_SIGNING_KEYS, list),
+        Route::new(v1::CREATE_SIGNING_KEY, create),
+        Route::new(v1::RETIRE_SIGNING_KEY, retire),
+    ]
+}
+
+/// The newest key that is not retired.
+fn current(configuration: &Configuration) -> Option<SigningKeyId> {
+    let keys = configuration.signing_keys.iter().filter(|key| key.retired_at.is_none());
+    keys.map(|key| key.id).max()
+}
+
+fn body(configuration: &Configuration, key: &token::SigningKey) -> SigningKey {
+    SigningKey {
+        id: key.id.0,
+        created_at: key.created_at.into(),
+        retired_at: key.retired_at.map(Time::from),
+        signs: current(configuration) == Some(key.id),
+    }
+}
+
+async fn list(call: AccessCall) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let configuration = call.configuration().await?;
+    let keys = configuration.signing_keys.iter().map(|key| body(&configuration, key));
+    Reply::json(&keys.collect::<Vec<_>>())
+}
+
+/// Adds a key. Retries once if another client added one at the same time.
+async fn add(call: &AccessCall) -> Result<(SigningKeyId, Configuration), ApiError> {
+    let made = jwt_algorithms::make().map_err(|error| ApiError::Internal(error.to_string()))?;
+    let sealed = call.services.keyring.seal(Purpose::SigningKey, &made.private);
+    let sealed = sealed.map_err(|error| ApiError::Internal(error.to_string()))?;
+    let mut is_first = true;
+    loop {
+        let newest = call.configuration().await?.signing_keys.iter().map(|key| key.id).max();
+        let command = Command::AddSigningKey { sealed: sealed.clone(), public: made.public, newest };
+        match call.change(command).await {
+            Ok((Outcome::SigningKeyAdded(id), configuration)) => return Ok((id, configuration)),
+            Ok((outcome, _)) => return Err(unexpected(&outcome)),
+            Err(ApiError::Changed) if is_first => is_first = false,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+async fn create(call: AccessCall) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let (id, configuration) = add(&call).await?;
+    let key = configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
+    Reply::json(&body(&configuration, key))
+}
+
+async fn retire(call: AccessCall) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let id = SigningKeyId(call.id());
+    let configuration = call.configuration().await?;
+    let key = configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
+    let is_last = configuration.signing_keys.iter().filter(|key| key.retired_at.is_none()).count() == 1;
+    // Without an active signing key, all sign-ins would fail.
+    if key.retired_at.is_none() && is_last {
+        add(&call).await?;
+    }
+    call.change(Command::RetireSigningKey(id)).await?;
+    Ok(Reply::empty())
+}

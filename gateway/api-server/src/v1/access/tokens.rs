@@ -1,0 +1,141 @@
+//! Tokens: T1 to T6.
+
+use std::time::Duration;
+
+use roadstead_access::authentication::jwt::{self, JwtGrant};
+use roadstead_api::spec::name;
+use roadstead_api::{GroupQuery, LoginToken, NewToken, Token, TokenSpec, iso8601, v1};
+use roadstead_proto::configuration::registry::TokenId;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::{TOKEN_PREFIX, TokenHash};
+use roadstead_proto::image::digest::encode_hex;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::{Command, CreateToken};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::time::Timestamp;
+
+use crate::call::{Call, find_group};
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v1::listed_group;
+use crate::v4::registries::unexpected;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::with(v1::LIST_TOKENS, list),
+        Route::with(v1::CREATE_TOKEN, create),
+        Route::new(v1::SHOW_TOKEN, show),
+        Route::new(v1::REVOKE_TOKEN, revoke),
+        Route::new(v1::CREATE_LOGIN_TOKEN, create_for_login),
+        Route::new(v1::ROTATE_ADMIN_TOKEN, rotate_admin),
+    ]
+}
+
+async fn list(call: Call, query: GroupQuery) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let group = listed_group(&call, &call.configuration().await?, query.group_id.as_ref())?;
+    let tokens = call.common.tokens(group).await?;
+    call.page_of(&tokens, |view| Token::new(&view.token, view.last_used_at))
+}
+
+async fn show(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let tokens = call.common.tokens(None).await?;
+    let view = tokens.iter().find(|view| view.token.id == TokenId(call.id())).ok_or(ApiError::NotFound)?;
+    Reply::json(&Token::new(&view.token, view.last_used_at))
+}
+
+fn expiry(fields: &TokenSpec, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
+    match (&fields.expires_at, fields.expires_in_seconds) {
+        (None, None) => Ok(None),
+        (Some(_), Some(_)) => {
+            Err(ApiError::Malformed("expires_at, expires_in_seconds are mutually exclusive".to_owned()))
+        }
+        (Some(text), None) => {
+            let at = iso8601::parse(text).ok_or_else(|| ApiError::invalid("expires_at"))?;
+            if at <= now { Err(ApiError::field("expires_at", "must be in the future")) } else { Ok(Some(at)) }
+        }
+        (None, Some(seconds)) => {
+            let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
+            let seconds = seconds.ok_or_else(|| ApiError::field("expires_in_seconds", "must be 1 or more"))?;
+            Ok(Some(now.after(Duration::from_secs(seconds))))
+        }
+    }
+}
+
+fn make() -> Result<Secret, ApiError> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).map_err(|error| ApiError::Internal(error.to_string()))?;
+    Ok(Secret::new(format!("{TOKEN_PREFIX}{}", encode_hex(&bytes))))
+}
+
+fn chosen(token: &Secret) -> Result<Secret, ApiError> {
+    TokenSpec::check_value(token.expose()).map_err(|reason| ApiError::field("token", reason))?;
+    Ok(token.clone())
+}
+
+async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let configuration = call.configuration().await?;
+    let now = call.common.clock.now();
+    let secret = fields.token.as_ref().map_or_else(make, chosen)?;
+    let create = CreateToken {
+        group: find_group(&configuration, &fields.group_id)?.id,
+        name: name(&fields.name)?,
+        hash: TokenHash::of(secret.expose()),
+        role: fields.role.into(),
+        expires_at: expiry(&fields, now)?,
+    };
+    let mut tokens = configuration.tokens.iter();
+    let same_name = tokens.find(|token| token.group == create.group && token.name == create.name.as_str());
+    // An expired token does not keep its name.
+    if let Some(expired) = same_name.filter(|token| token.expires_at.is_some_and(|at| at <= now)) {
+        match call.change(Command::RevokeToken(expired.id)).await {
+            Ok(_) | Err(ApiError::NotFound) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    store(&call, Command::CreateToken(create), &secret).await
+}
+
+async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let secret = make()?;
+    store(&call, Command::SetAdminToken(TokenHash::of(secret.expose())), &secret).await
+}
+
+/// Applies a command that creates a token, and answers with the token and its value.
+async fn store(call: &Call, command: Command, secret: &Secret) -> Result<Reply, ApiError> {
+    let (outcome, configuration) = call.change(command).await?;
+    let Outcome::TokenCreated(id) = outcome else { return Err(unexpected(&outcome)) };
+    // Another admin may have revoked it already.
+    let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
+    Reply::json(&NewToken { common: Token::new(token, None), token: secret.expose().to_owned() })
+}
+
+async fn revoke(call: Call) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    call.change(Command::RevokeToken(TokenId(call.id()))).await?;
+    Ok(Reply::empty())
+}
+
+async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
+    let snapshots = &call.common.snapshots;
+    let caller = &call.caller;
+    let now = call.common.clock.now();
+    snapshots.wait_for_signing_key().await;
+    // GitLab does not say when a job will end.
+    let is_endless_job = caller.token().is_none() && caller.ends_at().is_none();
+    let longest = if is_endless_job { limits::JWT_LIFETIME } else { limits::LOGIN_TOKEN_LIFETIME };
+    let lifetime = jwt::lifetime(longest, caller.ends_at(), now);
+    let grant = JwtGrant {
+        subject: caller.subject(),
+        admission: caller.admission(),
+        name: caller.name().name.to_owned(),
+        scopes: None,
+    };
+    let token = jwt::issue(&snapshots.current().signing, &grant, lifetime, now);
+    let token = token.map_err(|error| ApiError::Internal(error.to_string()))?;
+    Reply::json(&LoginToken { token: token.expose().to_owned(), expires_at: now.after(lifetime).into() })
+}

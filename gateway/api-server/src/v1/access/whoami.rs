@@ -1,0 +1,26 @@
+//! The token or job that makes the call: W1.
+
+use roadstead_api::{Caller, Time, v1};
+
+use crate::call::Call;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![Route::new(v1::WHOAMI, show)]
+}
+
+async fn show(call: Call) -> Result<Reply, ApiError> {
+    let who = call.caller.name();
+    let expires_at = call.caller.token().and_then(|token| token.expires_at);
+    Reply::json(&Caller {
+        kind: who.kind.to_owned(),
+        name: who.name.to_owned(),
+        subject: who.subject(),
+        token_id: who.token.map(|id| id.0),
+        group_id: call.caller.group.0,
+        role: call.caller.role.into(),
+        expires_at: expires_at.map(Time::from),
+    })
+}

@@ -1,0 +1,162 @@
+//! The regions, gateways and nodes of the cluster (CL1).
+
+use futures::future::join_all;
+use roadstead_api::{Cluster, ClusterGateway, ClusterNode, Region, v1};
+use roadstead_base::metadata::{NodeProbe, NodeProbes};
+use roadstead_cache::upkeep::store_space::Marks;
+use roadstead_proto::cache::object::StorageQuery;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::fleet::FleetMember;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus};
+
+use crate::call::DiagnosisCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::new(v1::SHOW_CLUSTER, show)]
+}
+
+async fn show(call: DiagnosisCall) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let fleet = call.services.session.fleet();
+    let mut names: Vec<RegionId> = fleet.gateways.iter().map(|member| member.registration.region.clone()).collect();
+    names.push(call.common.region.clone());
+    names.sort_by_cached_key(|name| (*name != call.common.region, name.to_string()));
+    names.dedup();
+    let (regions, nodes) = tokio::join!(join_all(names.into_iter().map(|name| region(&call, name))), nodes(&call));
+    let mut gateways: Vec<ClusterGateway> = fleet.gateways.iter().map(gateway).collect();
+    gateways.sort_by(|one, other| one.name.cmp(&other.name));
+    Reply::json(&Cluster {
+        gateway: call.services.session.gateway().0.clone(),
+        has_leader: !call.services.session.is_unavailable(),
+        regions,
+        gateways,
+        nodes,
+        wrong_clocks: fleet.wrong_clocks.iter().map(ToString::to_string).collect(),
+    })
+}
+
+/// A query for the usage of a store, without the list of its retired objects.
+fn usage_query(region: RegionId) -> StorageQuery {
+    StorageQuery { region, after: Revision(u64::MAX - 1) }
+}
+
+async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
+    let query = usage_query(name);
+    let usage = call.common.meta.storage(&query, Consistency::Local).await.ok().map(|view| view.usage);
+    let store = (query.region == call.common.region).then_some(&call.services.objects);
+    let limit = store.and_then(|store| store.limit());
+    Region {
+        name: query.region.to_string(),
+        used_bytes: usage.map(|usage| usage.bytes()),
+        limit_bytes: limit,
+        eviction_bytes: limit.map(|limit| Marks::of_budget(limit).high),
+        evicted_until: usage.and_then(|usage| usage.evicted_until).map(Into::into),
+        is_full: store.is_some_and(|store| store.is_full()),
+        is_failing: store.is_some_and(|store| store.is_failing()),
+    }
+}
+
+fn gateway(member: &FleetMember) -> ClusterGateway {
+    let report = member.report.as_ref();
+    ClusterGateway {
+        name: member.registration.gateway.0.clone(),
+        region: member.registration.region.to_string(),
+        version: member.registration.version.clone(),
+        is_draining: report.is_some_and(|report| report.draining),
+        downloads: report.map_or(0, |report| report.downloads),
+        requests: report.map_or(0, |report| report.requests),
+        certificate_expires_at: report.and_then(|report| report.certificate_expires_at).map(Into::into),
+        last_report_ago_ms: u64::try_from(member.last_report_ago.as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
+    let Some(client) = &call.services.nodes else { return Vec::new() };
+    merged(client.probe_nodes(usage_query(call.common.region.clone())).await)
+}
+
+/// The members of the group, and the configured addresses that belong to none of them.
+fn merged(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
+    // A member may be configured under another address. An address without an answer may then be that of a silent member.
+    let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
+    let newest = group.iter().filter_map(|status| status.applied).max().unwrap_or_default();
+    let mut nodes: Vec<ClusterNode> =
+        group.iter().map(|status| member(status, configured.remove(&status.address), newest)).collect();
+    configured.retain(|_, probe| group.is_empty() || (probe.is_err() && !may_be_member));
+
+    let newest = configured.values().flatten().map(|probe| probe.revision.0).max().unwrap_or_default();
+    nodes.extend(configured.into_iter().map(|(address, probe)| match probe {
+        Ok(probe) => ClusterNode {
+            address,
+            is_leader: probe.is_leader,
+            lag: Some(newest - probe.revision.0),
+            response_ms: u64::try_from(probe.response_time.as_millis()).ok(),
+            ..ClusterNode::default()
+        },
+        Err(error) => ClusterNode { address, error: Some(error), ..ClusterNode::default() },
+    }));
+    nodes
+}
+
+fn is_silent(status: &NodeStatus) -> bool {
+    matches!(status.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped)
+}
+
+fn member(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, newest: u64) -> ClusterNode {
+    let node = ClusterNode {
+        address: status.address.clone(),
+        is_voter: Some(status.voter),
+        version: Some(status.version.clone()).filter(|version| !version.is_empty()),
+        ..ClusterNode::default()
+    };
+    let problem = Some(status.error.clone()).filter(|error| !error.is_empty());
+    match probe.transpose() {
+        Err(error) => ClusterNode { error: Some(error), ..node },
+        Ok(_) if is_silent(status) => {
+            ClusterNode { error: problem.or_else(|| Some("it takes no part in the group".to_owned())), ..node }
+        }
+        Ok(probe) => ClusterNode {
+            is_leader: status.role() == NodeRole::Leader && probe.is_none_or(|probe| probe.is_leader),
+            problem,
+            lag: Some(newest - status.applied.unwrap_or_default()),
+            response_ms: probe.and_then(|probe| u64::try_from(probe.response_time.as_millis()).ok()),
+            ..node
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_listed_once_under_the_address_that_the_group_uses() {
+        let voter = |address: &str, role: NodeRole| NodeStatus {
+            address: address.to_owned(),
+            role: role.into(),
+            voter: true,
+            ..NodeStatus::default()
+        };
+        let answer = NodeProbe { revision: Revision(0), is_leader: true, response_time: Duration::ZERO };
+        let configured = [("10.0.0.1:1".to_owned(), Ok(answer)), ("10.0.0.2:1".to_owned(), Err("refused".to_owned()))];
+        for (group, expected) in [
+            (vec![], [("10.0.0.1:1", None), ("10.0.0.2:1", None)]),
+            (vec![voter("a:1", NodeRole::Leader)], [("a:1", Some(true)), ("10.0.0.2:1", None)]),
+            (
+                vec![voter("a:1", NodeRole::Leader), voter("b:1", NodeRole::Unknown)],
+                [("a:1", Some(true)), ("b:1", Some(true))],
+            ),
+        ] {
+            let nodes = merged(NodeProbes { configured: configured.clone().into(), group });
+            assert_eq!(nodes.iter().map(|node| (&*node.address, node.is_voter)).collect::<Vec<_>>(), expected);
+            assert!(nodes[0].is_leader && nodes[1].error.is_some(), "{nodes:?}");
+        }
+    }
+}

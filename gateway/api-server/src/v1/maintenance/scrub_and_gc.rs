@@ -1,0 +1,111 @@
+//! Work on the object store that an admin starts: a garbage collection (ST2) and a scrub (ST3).
+
+use std::time::Duration;
+
+use roadstead_api::{DamagedObject, Garbage, GarbageFields, Scrub, v1};
+use roadstead_cache::upkeep::store_space::{ListedObjects, ScrubError};
+use roadstead_proto::cache::object::StorageQuery;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::query::Consistency;
+
+use crate::call::MaintenanceCall;
+use crate::error::ApiError;
+use crate::progress::{self, Progress};
+use crate::reply::Reply;
+use crate::router::Route;
+
+/// Age from which a requested garbage collection deletes objects that nothing refers to. In the background, they have to be older.
+const REQUESTED_AGE: Duration = Duration::from_secs(3600);
+/// Bytes per second that a scrub reads.
+const SCRUB_RATE: u64 = 200_000_000;
+/// How long a garbage collection waits for objects that are still read.
+const DELETION_WAIT: Duration = Duration::from_secs(10);
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with(v1::COLLECT_GARBAGE, collect_garbage), Route::new(v1::SCRUB, scrub)]
+}
+
+async fn collect_garbage(call: MaintenanceCall, fields: GarbageFields) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let end = call.until_end();
+    Ok(Reply::lines(progress::body_of(end, move |progress| async move {
+        let last = match find_garbage(&call, &fields, &progress).await {
+            Ok(garbage) => Garbage { is_complete: true, ..garbage },
+            Err(error) => Garbage { error: Some(error.to_string()), ..Garbage::default() },
+        };
+        progress.send(&last).await;
+    })))
+}
+
+async fn find_garbage(
+    call: &MaintenanceCall,
+    fields: &GarbageFields,
+    progress: &Progress,
+) -> Result<Garbage, ScrubError> {
+    let is_dry_run = fields.dry_run.unwrap_or(false);
+    let age = call.services.scrubber.unknown_after.min(REQUESTED_AGE);
+    let found = |listed: ListedObjects| Garbage {
+        listed_objects: listed.objects,
+        unknown_objects: listed.unknown_objects,
+        unknown_bytes: listed.unknown_bytes,
+        young_bytes: listed.young_bytes,
+        ..Garbage::default()
+    };
+    let listed = call.services.scrubber.find_unknown(age, !is_dry_run, |listed| progress.report(&found(listed)));
+    let mut garbage = found(listed.await?);
+    let count = async |garbage: &mut Garbage| {
+        let query = StorageQuery { region: call.common.region.clone(), after: Revision(u64::MAX - 1) };
+        let usage = call.common.meta.storage(&query, Consistency::Local).await?.usage;
+        garbage.reclaimable_bytes = usage.retired_bytes;
+        garbage.live_bytes = usage.live_bytes;
+        Ok::<_, MetaError>(())
+    };
+    count(&mut garbage).await?;
+    let end = tokio::time::Instant::now() + DELETION_WAIT;
+    while !is_dry_run && garbage.reclaimable_bytes > 0 && tokio::time::Instant::now() < end {
+        progress.report(&garbage);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        count(&mut garbage).await?;
+    }
+    Ok(garbage)
+}
+
+async fn scrub(call: MaintenanceCall) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let end = call.until_end();
+    Ok(Reply::lines(progress::body_of(end, move |progress| async move {
+        let last = match verify_all(&call, &progress).await {
+            Ok(scrub) => Scrub { is_complete: scrub.error.is_none(), ..scrub },
+            Err(error) => Scrub { error: Some(error.to_string()), ..Scrub::default() },
+        };
+        progress.send(&last).await;
+    })))
+}
+
+async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub, MetaError> {
+    let query = StorageQuery { region: call.common.region.clone(), after: Revision(u64::MAX - 1) };
+    let total_bytes = call.common.meta.storage(&query, Consistency::Local).await?.usage.live_bytes;
+    let mut scrub = Scrub { total_bytes, ..Scrub::default() };
+    let mut after = None;
+    loop {
+        let verified = call.services.scrubber.verify(after, SCRUB_RATE).await?;
+        scrub.verified_objects += verified.objects;
+        scrub.verified_bytes += verified.bytes;
+        for (object, is_repaired) in verified.damaged {
+            scrub.damaged_objects += 1;
+            scrub.repaired_objects += u64::from(is_repaired);
+            let image = object.references.first().map(|(_, repository)| repository.to_string());
+            let damaged = Some(DamagedObject { digest: object.object.digest.to_string(), image, is_repaired });
+            progress.send(&Scrub { damaged, ..scrub.clone() }).await;
+        }
+        if let Some(error) = verified.unread {
+            scrub.error = Some(format!("not all objects could be read: {error}"));
+        }
+        progress.report(&scrub);
+        after = match verified.next {
+            Some(next) => Some(next),
+            None => return Ok(scrub),
+        };
+    }
+}

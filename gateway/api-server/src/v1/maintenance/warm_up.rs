@@ -1,0 +1,101 @@
+//! Downloads images before a client pulls them, now (WU1) or regularly (WU2 to WU4).
+
+use roadstead_access::authentication::Principal;
+use roadstead_api::{ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
+use roadstead_cache::warm_up::{WarmUpError, WarmUpProgress, WarmUpRequest};
+use roadstead_proto::configuration::registry::{Registry, WarmUp};
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+use tracing::info;
+
+use crate::call::MaintenanceCall;
+use crate::error::ApiError;
+use crate::progress;
+use crate::reply::Reply;
+use crate::router::Route;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::with(v1::WARM_UP, download),
+        Route::new(v1::SHOW_WARM_UP, show),
+        Route::with(v1::SCHEDULE_WARM_UP, schedule),
+        Route::new(v1::DELETE_WARM_UP, clear),
+    ]
+}
+
+async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let registry = call.registry(&configuration, call.id())?.id;
+    call.common.snapshots.wait_for(configuration.revision).await;
+    let platforms = fields.checked_platforms()?;
+    let end = call.until_end();
+    let body = progress::body_of(end, move |progress| async move {
+        let warm_up = &call.services.warm_up;
+        let request = WarmUpRequest {
+            principal: &Principal::Authenticated(call.caller.clone()),
+            anonymous_pull: call.common.anonymous_pull.is_possible(),
+            registry,
+            platforms: &platforms,
+        };
+        let mut stored = Vec::new();
+        for name in fields.image_names() {
+            match warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await {
+                Ok(image) => {
+                    progress.send(&warmed(&name, &image.progress, true)).await;
+                    stored.push((name, image));
+                }
+                Err(error) => progress.send(&failed(&call, name, &error)).await,
+            }
+        }
+        for (name, image) in stored {
+            if warm_up.is_deleted(&image).await {
+                progress.send(&failed(&call, name, &WarmUpError::Deleted)).await;
+            }
+        }
+    });
+    Ok(Reply::lines(body))
+}
+
+fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage {
+    WarmedImage {
+        image: image.to_owned(),
+        digest: Some(state.digest.to_string()),
+        bytes: state.bytes,
+        stored_bytes: state.stored_bytes,
+        is_complete,
+        error: None,
+    }
+}
+
+fn failed(call: &MaintenanceCall, image: String, error: &WarmUpError) -> WarmedImage {
+    info!(request = ?call.request, image, error = error.detail(), "an image could not be downloaded");
+    let error = if call.caller.role == Role::Admin { error.detail() } else { error.to_string() };
+    WarmedImage::failed(image, error)
+}
+
+fn reply(registry: &Registry) -> Result<Reply, ApiError> {
+    let none = || ScheduledWarmUp { images: Vec::new(), platforms: Vec::new(), every_hours: WARM_UP_HOURS_DEFAULT };
+    Reply::json(&registry.warm_up.as_ref().map_or_else(none, ScheduledWarmUp::from))
+}
+
+async fn show(call: MaintenanceCall) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    reply(&call.registry(&configuration, call.id())?)
+}
+
+async fn change(call: &MaintenanceCall, warm_up: Option<WarmUp>) -> Result<Registry, ApiError> {
+    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let update = UpdateRegistry { warm_up: Some(warm_up), ..UpdateRegistry::of(registry.id) };
+    let (_, configuration) = call.change(Command::UpdateRegistry(update)).await?;
+    call.registry(&configuration, registry.id.0)
+}
+
+async fn schedule(call: MaintenanceCall, fields: WarmUpSpec) -> Result<Reply, ApiError> {
+    let registry = change(&call, Some(fields.scheduled()?)).await?;
+    reply(&registry)
+}
+
+async fn clear(call: MaintenanceCall) -> Result<Reply, ApiError> {
+    change(&call, None).await?;
+    Ok(Reply::empty())
+}

@@ -1,0 +1,226 @@
+//! The list of cached images (IM1).
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use roadstead_api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
+use roadstead_proto::cache::object::ObjectsQuery;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::day::Day;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
+use roadstead_proto::time::Timestamp;
+use tokio::time::Instant;
+
+use super::adoption::read_weeks;
+use super::storage::COUNT_TIMEOUT;
+use crate::adoption::report::AdoptionReport;
+use crate::call::ReportCall;
+use crate::error::ApiError;
+use crate::image_listing::{ImageKey, ImageListing, ListedImage};
+use crate::reply::Reply;
+use crate::report_cache::{Count, CountSource};
+use crate::router::Route;
+use crate::v1::diagnosis::recent_pulls::FAILURES_OF;
+use crate::v1::listed_group;
+
+/// Without a quorum the search for failed pulls takes longer, and the list goes without them.
+const FAILURES_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with(v1::LIST_IMAGES, list)]
+}
+
+async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let listing = listing(&call, &configuration, group).await?;
+    let search = query.search.map(|text| text.to_ascii_lowercase());
+    let digests = query.digest.map(|text| if text.contains(':') { text } else { format!("sha256:{text}") });
+    let digests = digests.map(|start| listing.with_digest(&start.to_ascii_lowercase()));
+    let matches = |key: &ImageKey| {
+        query.image.as_deref().is_none_or(|name| key.0.as_str() == name)
+            && search.as_deref().is_none_or(|text| key.0.as_str().contains(text))
+            && digests.as_ref().is_none_or(|digests| digests.contains_key(key))
+    };
+    let mut images: Vec<_> = listing.images.iter().filter(|(key, _)| matches(key)).collect();
+    let used_since = Day::of(call.common.clock.now()).before(IMAGE_USE_DAYS - 1).start();
+    let matching = counts(&call, images.iter().map(|(_, image)| *image), used_since);
+    images.retain(|(_, image)| query.only.is_none_or(|kind| is_of_kind(&call, image, kind, used_since)));
+    // The sort is stable, so ties stay in the order of their names.
+    images.sort_by_key(|(_, image)| match query.order_by.unwrap_or(ImageOrder::Pulls) {
+        ImageOrder::Pulls => Reverse(image.pulls),
+        ImageOrder::Bytes => Reverse(image.bytes),
+        ImageOrder::LastUsed => Reverse(image.last_used().0),
+    });
+    let (images, extent) = call.page.cut(images, |(key, image)| Image {
+        digest: digests.as_ref().and_then(|digests| digests.get(key)).map(ToString::to_string),
+        ..shown(&call, &configuration, &listing, key, image)
+    });
+    let similar = search.filter(|_| matching.all == 0).and_then(|text| listing.similar(&text));
+    let reply = Reply::json(&Images {
+        images,
+        matching,
+        total_images: listing.images.len() as u64,
+        total_bytes: listing.bytes,
+        similar: similar.map(ToString::to_string),
+        is_complete: !listing.is_cut,
+    })?;
+    Ok(reply.with(call.page.headers(extent, &call.base, &call.uri)))
+}
+
+/// Readers do not see the failed pulls of others.
+fn failed_at(call: &ReportCall, image: &ListedImage) -> Option<Timestamp> {
+    image.failed_at.filter(|_| call.caller.role > Role::Reader)
+}
+
+fn is_of_kind(call: &ReportCall, image: &ListedImage, kind: ImageKind, used_since: Timestamp) -> bool {
+    match kind {
+        ImageKind::Hardened => image.is_hardened,
+        ImageKind::Replaceable => image.is_replaceable,
+        ImageKind::Unused => image.last_used() < used_since,
+        ImageKind::Failing => failed_at(call, image).is_some(),
+    }
+}
+
+fn counts<'a>(call: &ReportCall, images: impl Iterator<Item = &'a ListedImage>, used_since: Timestamp) -> ImageCounts {
+    let mut counts = ImageCounts::default();
+    for image in images {
+        counts.all += 1;
+        counts.hardened += u64::from(image.is_hardened);
+        counts.replaceable += u64::from(image.is_replaceable);
+        counts.failing += u64::from(failed_at(call, image).is_some());
+        if is_of_kind(call, image, ImageKind::Unused, used_since) {
+            counts.unused += 1;
+            counts.unused_bytes += image.bytes - image.shared_bytes;
+        }
+    }
+    counts
+}
+
+pub(super) fn shown(
+    call: &ReportCall,
+    configuration: &Configuration,
+    listing: &ImageListing,
+    key: &ImageKey,
+    image: &ListedImage,
+) -> Image {
+    let (repository, id) = key;
+    let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == *id);
+    let links = configuration.links.iter().filter(|link| link.upstream == *id);
+    let registries = links.filter_map(|link| configuration.registries.iter().find(|one| one.id == link.registry));
+    Image {
+        image: repository.to_string(),
+        upstream_id: id.0,
+        upstream_name: upstream.map(|upstream| upstream.settings.name.clone()).unwrap_or_default(),
+        registry_id: registries.filter(|one| call.caller.can_see(one.group)).map(|one| one.id.0).min(),
+        bytes: image.bytes,
+        shared_bytes: image.shared_bytes,
+        pulls: image.pulls,
+        pulled_tags: listing.pulls.get(key).map_or(0, |pulls| pulls.tags.len() as u64),
+        last_used_at: image.last_used().into(),
+        failed_at: failed_at(call, image).map(Into::into),
+        denied: upstream.is_some_and(|one| !one.settings.policy().decide(repository, None).allowed),
+        hardened: image.is_hardened,
+        replaceable: image.is_replaceable,
+        digest: None,
+    }
+}
+
+/// The images of the upstreams that a group owns, and the pulls through its registries.
+pub(super) async fn listing(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: Option<GroupId>,
+) -> Result<Arc<ImageListing>, ApiError> {
+    let owned = configuration.upstreams.iter().filter(|upstream| group.is_none_or(|group| upstream.group == group));
+    let hardened: HashMap<_, _> = owned.map(|upstream| (upstream.id, upstream.settings.hardened)).collect();
+    let changes = call.common.changes.load(Ordering::Relaxed);
+    let counts = call.common.meta.entry_counts(Consistency::Local).await?.0.into_iter();
+    let counts = counts.filter(|(id, _)| hardened.contains_key(id));
+    let source = CountSource { changes, entries: counts.map(|(id, count)| (id, count.epoch, count.entries)).collect() };
+    let count = || count(call.clone(), configuration.clone(), group, hardened);
+    call.services.image_listings.get(group, source, call.caller.group, count, call.until_end()).await
+}
+
+async fn count(
+    call: ReportCall,
+    configuration: Configuration,
+    group: Option<GroupId>,
+    hardened: HashMap<UpstreamId, bool>,
+) -> Result<Count<ImageListing>, ApiError> {
+    let mut listing = count_objects(&call, &hardened).await?;
+    count_pulls(&call, &configuration, group, &mut listing).await?;
+    add_failures(&call, &configuration, group, &mut listing).await;
+    Ok(Count { rows_read: listing.rows_read, rows: listing.rows(), is_provisional: false, result: Arc::new(listing) })
+}
+
+/// A story names a registry and no upstream, so its failure counts for the image at each upstream of the registry.
+async fn add_failures(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: Option<GroupId>,
+    listing: &mut ImageListing,
+) {
+    let now = call.common.clock.now();
+    let last_failures_since = Some(now.before(FAILURES_OF));
+    let query = StoryQuery { group, last_failures_since, now, limit: STORIES_FOUND_MAX, ..StoryQuery::default() };
+    let Ok((found, _)) = tokio::time::timeout(FAILURES_TIMEOUT, call.services.stories.search(&query)).await else {
+        return;
+    };
+    for story in found.stories {
+        // A refusal or an absent tag is the right answer to its request.
+        let is_fault = story.reference.is_some() && !matches!(story.status, 401 | 403 | 404);
+        let Some(repository) = story.repository.filter(|_| is_fault) else { continue };
+        for link in configuration.links.iter().filter(|link| Some(link.registry) == story.registry) {
+            listing.add_failure(&(repository.clone(), link.upstream), story.at);
+        }
+    }
+}
+
+async fn count_objects(call: &ReportCall, hardened: &HashMap<UpstreamId, bool>) -> Result<ImageListing, ApiError> {
+    let end = Instant::now() + COUNT_TIMEOUT;
+    let mut listing = ImageListing::default();
+    let mut query = ObjectsQuery { region: call.common.region.clone(), after: None, with_last_use: true };
+    while Instant::now() < end {
+        let page = call.common.meta.objects(&query, Consistency::Local).await?;
+        page.objects.iter().for_each(|object| listing.add_object(object, hardened));
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(listing);
+        }
+    }
+    listing.is_cut = true;
+    Ok(listing)
+}
+
+async fn count_pulls(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: Option<GroupId>,
+    listing: &mut ImageListing,
+) -> Result<(), ApiError> {
+    let mut report =
+        AdoptionReport::new(&call.services.hardened_tags, configuration, &call.common.snapshots.current(), group)
+            .without_waiting();
+    let mut weeks = read_weeks(call, group, None, IMAGE_USE_DAYS).await;
+    while let Some(week) = weeks.next().await {
+        let week = week?;
+        listing.is_cut |= !week.is_complete;
+        week.pulls.iter().for_each(|pulls| listing.add_pulls(pulls));
+        report.add(week).await;
+    }
+    for replaceable in report.finish().images {
+        let Ok(repository) = replaceable.image.parse() else { continue };
+        let counterpart = format!("{}:{}", replaceable.counterpart.image, replaceable.counterpart.tag);
+        let key = (repository, UpstreamId(replaceable.upstream_id));
+        listing.add_counterpart(&key, replaceable.tag.unwrap_or_default(), counterpart);
+    }
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! The handlers that sum up what is cached and what was pulled.
+
+pub(crate) mod adoption;
+pub(crate) mod audit;
+pub(crate) mod image_details;
+pub(crate) mod images;
+mod savings;
+pub(crate) mod storage;
+pub(crate) mod traffic;

@@ -1,0 +1,157 @@
+//! Traffic over time (TR1), savings (TR2), the use of pull limits (TR3) and refusals by rules (TR4).
+//!
+//! A group sees the traffic of its own registries, also with upstreams of other groups. Of other groups it sees only how many
+//! manifests they downloaded together from an upstream that it owns.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use roadstead_api::{
+    DEFAULT_PRICE_PER_GB, ManifestDownloads, PullLimitUse, Refusals, RefusedPulls, Savings, SavingsQuery, Traffic,
+    TrafficFilter, TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficSpan, TrafficStep, v1,
+};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::records::statistics::{HalfHour, Resolution, Series, StatisticsQuery, StatisticsRow};
+use roadstead_proto::time::Timestamp;
+
+use super::{audit, savings};
+use crate::call::ReportCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+/// The window of Docker Hub's pull limit.
+const PULL_LIMIT_WINDOW: Duration = Duration::from_secs(6 * 3600);
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::with(v1::SHOW_TRAFFIC, over_time),
+        Route::with(v1::SHOW_SAVINGS, saved),
+        Route::with(v1::SHOW_PULL_LIMIT_USE, pull_limit),
+        Route::with(v1::SHOW_REFUSALS, refusals),
+    ]
+}
+
+async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiError> {
+    let selected = select(&call, &call.configuration().await?, &query.filter).await?;
+    let query = StatisticsQuery {
+        resolution: Resolution::from(query.step.unwrap_or(TrafficStep::Day)).into(),
+        by_group: matches!(query.group_by, Some(TrafficGrouping::Group | TrafficGrouping::Registry)),
+        by_registry: query.group_by == Some(TrafficGrouping::Registry),
+        by_upstream: query.group_by == Some(TrafficGrouping::Upstream),
+        only_faults: query.only_faults.unwrap_or(false),
+        ..selected
+    };
+    let (span, mut sums) = read(&call, &query).await?;
+    sums.sort_by_key(|sum| sum.start);
+    Reply::json(&Traffic { span, periods: sums.iter().map(TrafficPeriod::from).collect() })
+}
+
+async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Reply, ApiError> {
+    let selected = select(&call, &call.configuration().await?, &query.filter).await?;
+    let (span, sums) = read(&call, &selected).await?;
+    let price_per_gb = query.price_per_gb.unwrap_or(DEFAULT_PRICE_PER_GB);
+    let (total, parts) = savings::calculate(&sums, query.group_by, price_per_gb);
+    Reply::json(&Savings { span, price_per_gb, total, parts })
+}
+
+async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let mut totals = StatisticsQuery { by_registry: false, ..select(&call, &configuration, &filter).await? };
+    if filter.from.is_none() {
+        totals.from = Timestamp(totals.to).before(PULL_LIMIT_WINDOW).0;
+    }
+    let by_account = StatisticsQuery { series: Series::Accounts.into(), by_account: true, ..totals.clone() };
+    let (mut span, sums) = read(&call, &by_account).await?;
+    let account = |sum: StatisticsRow| ManifestDownloads {
+        upstream_id: sum.upstream,
+        group_id: sum.group,
+        manifest_downloads: sum.counts().manifest_downloads,
+        principal: Some(sum.account).filter(|name| !name.is_empty()),
+    };
+    let mut accounts: Vec<_> = sums.into_iter().map(account).collect();
+    if let (Some(owner), None) = (totals.group, totals.registry) {
+        let (of_all, sums) = read(&call, &StatisticsQuery { group: None, ..totals }).await?;
+        span.is_complete &= of_all.is_complete;
+        accounts.extend(of_other_groups(&sums, GroupId(owner), &configuration));
+    }
+    accounts.sort_by_key(|account| Reverse(account.manifest_downloads));
+    Reply::json(&PullLimitUse { span, accounts })
+}
+
+/// One sum for each upstream of `owner` from which other groups have downloaded manifests.
+fn of_other_groups(sums: &[StatisticsRow], owner: GroupId, configuration: &Configuration) -> Vec<ManifestDownloads> {
+    let owned = configuration.upstreams.iter().filter(|upstream| upstream.group == owner);
+    let mut downloads: BTreeMap<UpstreamId, u64> = owned.map(|upstream| (upstream.id, 0)).collect();
+    for sum in sums.iter().filter(|sum| sum.group != Some(owner.0)) {
+        if let Some(count) = sum.upstream.and_then(|upstream| downloads.get_mut(&UpstreamId(upstream))) {
+            *count = count.saturating_add(sum.counts().manifest_downloads);
+        }
+    }
+    let unnamed = |(upstream, manifest_downloads): (UpstreamId, u64)| ManifestDownloads {
+        upstream_id: Some(upstream.0),
+        group_id: None,
+        principal: None,
+        manifest_downloads,
+    };
+    downloads.into_iter().filter(|(_, count)| *count > 0).map(unnamed).collect()
+}
+
+async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
+    let selected = select(&call, &call.configuration().await?, &filter).await?;
+    let (span, sums) = read(&call, &StatisticsQuery { series: Series::Rules.into(), ..selected }).await?;
+    let refused = |sum: StatisticsRow| RefusedPulls {
+        owner: (&sum).into(),
+        refused_pulls: sum.counts().refused_pulls,
+        rule: Some(sum.rule).filter(|rule| !rule.is_empty()),
+    };
+    let mut rules: Vec<_> = sums.into_iter().map(refused).collect();
+    rules.sort_by_key(|rule| Reverse(rule.refused_pulls));
+    Reply::json(&Refusals { span, rules })
+}
+
+/// The query for the totals that the filter selects and the caller may see, by registry and upstream.
+async fn select(
+    call: &ReportCall,
+    configuration: &Configuration,
+    filter: &TrafficFilter,
+) -> Result<StatisticsQuery, ApiError> {
+    let group = audit::group(call, configuration, filter.group_id.as_ref())?;
+    let unshared = filter.upstream_id.filter(|id| !is_used_by(configuration, UpstreamId(*id), call.caller.group));
+    audit::authorise(call, configuration, filter.registry_id, unshared)?;
+    let (from, to) = audit::span(call, filter.from.as_deref(), filter.to.as_deref())?;
+    if filter.from.is_some() && from >= to {
+        return Err(ApiError::field("from", "must be before the end of the time span"));
+    }
+    call.services.statistics.flush().await;
+    Ok(StatisticsQuery {
+        group: group.map(|group| group.0),
+        registry: filter.registry_id,
+        upstream: filter.upstream_id,
+        by_group: true,
+        by_registry: true,
+        by_upstream: true,
+        limit: limits::STATISTICS_PER_PAGE_MAX,
+        ..StatisticsQuery::total(Series::Totals, from, to)
+    })
+}
+
+fn is_used_by(configuration: &Configuration, upstream: UpstreamId, group: GroupId) -> bool {
+    let is_of_group = |id| configuration.registries.iter().any(|registry| registry.id == id && registry.group == group);
+    configuration.links.iter().any(|link| link.upstream == upstream && is_of_group(link.registry))
+}
+
+async fn read(call: &ReportCall, query: &StatisticsQuery) -> Result<(TrafficSpan, Vec<StatisticsRow>), MetaError> {
+    let page = call.services.statistics.read(query).await?;
+    // The answer does not claim a time of which nothing is kept.
+    let kept_days = if query.reads_days() { limits::STATISTICS_KEPT_DAYS } else { limits::HALF_HOURS_KEPT_DAYS };
+    let oldest = Day::of(call.common.clock.now()).before(kept_days).start();
+    let to = Timestamp(query.to);
+    let from = HalfHour::of(Timestamp(query.from).max(oldest).min(to)).start();
+    Ok((TrafficSpan { from: from.into(), to: to.into(), is_complete: !page.is_cut && !page.has_next }, page.rows))
+}

@@ -1,0 +1,85 @@
+//! Virtual registries with the settings that the contract does not have: VR1 to VR4.
+
+use roadstead_access::authorization;
+use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, UpstreamOrder, v1};
+use roadstead_base::oci::mirror_namespace::by_namespace;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{Registry, UpstreamId};
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+
+use crate::call::SettingsCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v1::listed_group;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::with(v1::LIST_REGISTRIES, list),
+        Route::new(v1::SHOW_REGISTRY, show),
+        Route::with(v1::UPDATE_REGISTRY, update),
+        Route::with(v1::REPLACE_REGISTRY_UPSTREAMS, replace_upstreams),
+    ]
+}
+
+/// All settings of a registry, as this gateway serves it.
+fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry) -> FullRegistry {
+    FullRegistry {
+        common: registry.into(),
+        anonymous_pull: registry.anonymous_pull,
+        needs_token: !authorization::is_open(registry, call.common.anonymous_pull.is_possible()),
+        registry_upstreams: RegistryUpstream::list(configuration, registry.id),
+        pull_prefix: format!("virtual_registries/container/{}", registry.id),
+        mirrors: mirrors(configuration, registry),
+        default_mirror: call.services.mirror_registry == Some(registry.id),
+    }
+}
+
+fn mirrors(configuration: &Configuration, registry: &Registry) -> Vec<String> {
+    let links = configuration.links.iter().filter(|link| link.registry == registry.id);
+    let upstreams =
+        links.filter_map(|link| configuration.upstreams.iter().find(|upstream| upstream.id == link.upstream));
+    let upstreams: Vec<_> = upstreams.map(|upstream| upstream.used_by(registry.group)).collect();
+    let mut names: Vec<String> =
+        by_namespace(registry.group, upstreams.iter()).into_keys().map(|name| name.to_string()).collect();
+    names.sort();
+    names
+}
+
+async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let matches = |registry: &&Registry| group.is_none_or(|group| registry.group == group);
+    let registries = configuration.registries.iter().filter(matches);
+    call.page_of(registries, |registry| full(&call, &configuration, registry))
+}
+
+async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let registry = call.registry(&configuration, call.id())?;
+    Reply::json(&full(&call, &configuration, &registry))
+}
+
+async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply, ApiError> {
+    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let FullRegistryFields { anonymous_pull, open_shared_upstreams } = fields;
+    let command = Command::UpdateRegistry(UpdateRegistry { anonymous_pull, ..UpdateRegistry::of(registry.id) });
+    let (_, configuration) = call.change_openly(command, open_shared_upstreams.unwrap_or_default()).await?;
+    let registry = call.registry(&configuration, registry.id.0)?;
+    Reply::json(&full(&call, &configuration, &registry))
+}
+
+/// No pull sees a list between the old and the new one.
+async fn replace_upstreams(call: SettingsCall, order: UpstreamOrder) -> Result<Reply, ApiError> {
+    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let command = Command::ReplaceLinks {
+        registry: registry.id,
+        upstreams: order.upstream_ids.into_iter().map(UpstreamId).collect(),
+        at_most: call.common.limits.upstreams_per_registry,
+        across_groups: call.caller.role == Role::Admin,
+    };
+    let (_, configuration) = call.change_openly(command, order.open_shared_upstreams.unwrap_or_default()).await?;
+    let registry = call.registry(&configuration, registry.id.0)?;
+    Reply::json(&full(&call, &configuration, &registry))
+}

@@ -1,0 +1,144 @@
+//! Upstreams with the settings that the contract does not have: VU1 to VU4, and VU6.
+
+use std::collections::{HashMap, HashSet};
+
+use roadstead_api::{
+    FullUpstream, GroupQuery, PullLimit, UnlinkedUpstreamFields, UpstreamFailure, UpstreamPosition, UpstreamSpec, v1,
+};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::fleet::SourceFailure;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_upstream::health::cluster_failures::FailingSources;
+
+use crate::call::{Call, SettingsCall, find_group};
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v1::listed_group;
+use crate::v4::registries::unexpected;
+use crate::v4::upstreams::{create_upstream, new_settings, update_upstream};
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::with(v1::LIST_UPSTREAMS, list),
+        Route::new(v1::SHOW_UPSTREAM, show),
+        Route::with(v1::UPDATE_UPSTREAM, update),
+        Route::with(v1::CREATE_UPSTREAM, create),
+        Route::with(v1::CREATE_UNLINKED_UPSTREAM, create_unlinked),
+    ]
+}
+
+async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let used = group.map(|group| used_by(&configuration, group)).unwrap_or_default();
+    let matches =
+        |upstream: &&Upstream| group.is_none_or(|group| upstream.group == group || used.contains(&upstream.id));
+    let upstreams = configuration.upstreams.iter().filter(matches);
+    let failing = call.services.failures.sources();
+    let limits = pull_limits(&call);
+    call.page_of(upstreams, |upstream| shown(&call, &configuration, &failing, &limits, upstream))
+}
+
+/// The upstreams that the registries of a group use. They may belong to other groups.
+pub(crate) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<UpstreamId> {
+    let registries = configuration.registries.iter().filter(|registry| registry.group == group);
+    let registries: HashSet<RegistryId> = registries.map(|registry| registry.id).collect();
+    configuration.links.iter().filter(|link| registries.contains(&link.registry)).map(|link| link.upstream).collect()
+}
+
+/// The settings of an upstream. Other groups see those that apply to them, without its user name and the registries of its group.
+fn shown(
+    call: &SettingsCall,
+    configuration: &Configuration,
+    failing: &FailingSources,
+    limits: &HashMap<UpstreamId, PullLimit>,
+    upstream: &Upstream,
+) -> FullUpstream {
+    let group = if call.caller.can_see(upstream.group) { upstream.group } else { call.caller.group };
+    let mut shown = FullUpstream::from(&upstream.used_by(group));
+    shown.registry_upstreams = UpstreamPosition::list(configuration, upstream.id);
+    shown.failure = failure(call, configuration, failing, upstream);
+    shown.pull_limit = limits.get(&upstream.id).cloned();
+    shown.common = call.shown_upstream(upstream);
+    let is_visible = |position: &UpstreamPosition| {
+        let registry = configuration.registries.iter().find(|registry| registry.id.0 == position.registry_id);
+        registry.is_some_and(|registry| call.caller.can_see(registry.group))
+    };
+    if !call.caller.can_see(upstream.group) {
+        shown.registry_upstreams.retain(is_visible);
+    }
+    shown
+}
+
+fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream) -> Result<Reply, ApiError> {
+    Reply::json(&shown(call, configuration, &call.services.failures.sources(), &pull_limits(call), upstream))
+}
+
+/// The newest reading for each upstream, from the requests of the groups that the caller may see.
+fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
+    let snapshot = call.common.snapshots.current();
+    let views = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
+    let mut budgets: Vec<_> =
+        views.filter_map(|view| Some((view.upstream.id, call.services.client.rate_budget(view)?))).collect();
+    budgets.sort_by_key(|(_, budget)| budget.at);
+    let (now, monotonic) = (call.common.clock.now(), call.common.clock.monotonic());
+    let limits = budgets.into_iter().map(|(upstream, budget)| {
+        let limit = PullLimit {
+            limit: budget.answer.limit,
+            remaining: budget.answer.remaining,
+            until: now.after(budget.until().since(monotonic)).into(),
+            is_low: budget.is_low(monotonic),
+        };
+        (upstream, limit)
+    });
+    limits.collect()
+}
+
+/// The failure of an upstream, in the requests of the groups that use it and that the caller may see.
+pub(crate) fn failure(
+    call: &Call,
+    configuration: &Configuration,
+    failing: &FailingSources,
+    upstream: &Upstream,
+) -> Option<UpstreamFailure> {
+    let uses_it = |group| group == upstream.group || used_by(configuration, group).contains(&upstream.id);
+    let SourceFailure { gateway, age, cause, refuses_credentials } =
+        failing.of(upstream, |group| call.caller.can_see(group) && uses_it(group))?;
+    Some(UpstreamFailure { at: call.common.clock.now().before(age).into(), gateway, cause, refuses_credentials })
+}
+
+async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let id = UpstreamId(call.id());
+    match configuration.upstreams.iter().find(|upstream| upstream.id == id) {
+        Some(upstream) if used_by(&configuration, call.caller.group).contains(&id) => {
+            reply(&call, &configuration, upstream)
+        }
+        _ => reply(&call, &configuration, &call.upstream(&configuration, call.id())?),
+    }
+}
+
+/// Changes the address and the rules together, so that a new address is never used with the old rules.
+async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
+    let (upstream, configuration) = update_upstream(&call, fields).await?;
+    reply(&call, &configuration, &upstream)
+}
+
+/// Creates the upstream with its rules, so that it never serves an image that they deny.
+async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
+    let (upstream, configuration) = create_upstream(&call, fields).await?;
+    reply(&call, &configuration, &upstream)
+}
+
+async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> Result<Reply, ApiError> {
+    let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
+    call.authorise(group)?;
+    let settings = new_settings(&call, fields.settings).await?;
+    let (outcome, configuration) = call.change(Command::CreateUnlinkedUpstream { group, settings }).await?;
+    let Outcome::UnlinkedUpstreamCreated(id) = outcome else { return Err(unexpected(&outcome)) };
+    reply(&call, &configuration, &call.upstream(&configuration, id.0)?)
+}

@@ -1,0 +1,48 @@
+//! Cache entries: C1 and C2 of the contract.
+
+use roadstead_api::entry_id::entry_of_id;
+use roadstead_api::{CacheEntry, CacheEntryQuery, v4};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::EntryQuery;
+
+use crate::call::SettingsCall;
+use crate::error::ApiError;
+use crate::pagination::ListExtent;
+use crate::reply::Reply;
+use crate::router::Route;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![Route::with(v4::LIST_CACHE_ENTRIES, list), Route::new(v4::DELETE_CACHE_ENTRY, delete)]
+}
+
+async fn list(call: SettingsCall, CacheEntryQuery { search, reserved }: CacheEntryQuery) -> Result<Reply, ApiError> {
+    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let page = call.page;
+    let per_page = usize::try_from(page.per_page).unwrap_or(limits::ENTRIES_PER_PAGE_MAX);
+    let query = EntryQuery {
+        upstream: upstream.id,
+        repository: None,
+        search,
+        reserved: reserved == Some(true),
+        page: page.page,
+        per_page,
+    };
+    let found = call.common.entries(&query).await?;
+    let extent = ListExtent { has_next: found.has_next, total: found.total };
+    let sha1s = call.services.file_sha1s.of(&found.entries).await;
+    let entries = found.entries.iter();
+    let entries: Vec<_> =
+        entries.map(|entry| CacheEntry::new(upstream.group, entry, sha1s.get(&entry.digest).copied())).collect();
+    call.paged(page, &entries, extent)
+}
+
+async fn delete(call: SettingsCall) -> Result<Reply, ApiError> {
+    let entry = entry_of_id(call.id.as_str().unwrap_or_default()).ok_or(ApiError::NotFound)?;
+    call.upstream(&call.configuration().await?, entry.upstream.0)?;
+    if call.common.entry(&entry).await?.is_none() {
+        return Err(ApiError::NotFound);
+    }
+    call.change(Command::PurgeEntry(entry)).await?;
+    Ok(Reply::empty())
+}

@@ -1,0 +1,236 @@
+//! Tests the connection to an upstream: U2 and U9 of the contract.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use roadstead_api::{ConnectionTest, ConnectionTestFields, v4};
+use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_proto::configuration::label::Label;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::authentication::refused_password_backoff::UNSAVED_UPSTREAM;
+use roadstead_upstream::error::{UpstreamFault, is_unresolvable_or_forbidden};
+use roadstead_upstream::requests::connection_test;
+use roadstead_upstream::transport::private_addresses::{NetworkReach, on_behalf_of};
+use tracing::info;
+use url::Host;
+
+use super::upstream_credentials::{CredentialChange, UsernamePassword, has_moved};
+use super::upstreams::{credentials, permitted};
+use crate::audited_changes::tried;
+use crate::call::SettingsCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+/// How long a test waits to start. Together with the test itself it ends within 30 s, after which clients give up.
+const CONNECTION_TEST_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![Route::with(v4::TEST_NEW_UPSTREAM, test_new), Route::with(v4::TEST_UPSTREAM, test_stored)]
+}
+
+/// The same text for an unknown host and for one at a closed address, also in redirects and token realms.
+const NOWHERE: &str = "Connection failed: the host is unknown, or at an address that is closed to upstreams; the gateway's operator \
+                       can open its network: --allow-upstream-network";
+
+/// The same text for every failure that is not an answer of a web server, see [`is_answer`].
+const NO_REGISTRY: &str = "Connection timeout: no registry answers there; the gateway's log has the cause";
+
+fn test_result(tested: &Result<(), UpstreamFault>) -> ConnectionTest {
+    match tested {
+        Ok(()) => ConnectionTest { success: true, result: None },
+        Err(fault) => failed(&described(fault)),
+    }
+}
+
+fn failed(reason: &str) -> ConnectionTest {
+    ConnectionTest { success: false, result: Some(format!("Error: {reason}")) }
+}
+
+fn described(fault: &UpstreamFault) -> String {
+    match fault {
+        fault if is_unresolvable_or_forbidden(fault) => NOWHERE.to_owned(),
+        UpstreamFault::CredentialsSealed(why) => {
+            format!("the stored password cannot be opened ({why}); or give the upstream its password anew")
+        }
+        UpstreamFault::Status { status, .. }
+        | UpstreamFault::CredentialsRefused(status)
+        | UpstreamFault::RedirectTarget(status) => written(*status),
+        UpstreamFault::RateLimited { .. } => written(StatusCode::TOO_MANY_REQUESTS),
+        UpstreamFault::Timeout(_) => "Connection timeout".to_owned(),
+        UpstreamFault::Connection(why) => format!("Connection failed: {why}"),
+        // The address is public, or the caller is an admin.
+        other => other.detail(),
+    }
+}
+
+fn written(status: StatusCode) -> String {
+    format!("{} - {}", status.as_u16(), status.canonical_reason().unwrap_or("Unknown"))
+}
+
+/// Whether a test failed with an answer of a web server, which the caller may see. All other failures would show which
+/// ports are open: a closed one refuses at once, and a database hangs up.
+fn is_answer(fault: &UpstreamFault) -> bool {
+    matches!(
+        fault,
+        UpstreamFault::Status { .. }
+            | UpstreamFault::RateLimited { .. }
+            | UpstreamFault::CredentialsRefused(_)
+            | UpstreamFault::CredentialsSealed(_)
+            | UpstreamFault::RedirectTarget(_)
+    )
+}
+
+async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
+    let group = call.group(&call.configuration().await?)?;
+    let url = fields.connection.parsed_url()?.ok_or_else(|| ApiError::missing("url"))?;
+    let pair = credentials(&call, &fields.connection)?.pair()?;
+    permitted_address(&call, &url).await?;
+    let mut settings = UpstreamSettings::new("", url);
+    fields.apply_token_host(&mut settings)?;
+    run(call, Target { group: group.id, stored: None, settings, sign_in: signing_in(pair) }).await
+}
+
+async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
+    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let stored = &upstream.settings;
+    let keyring = &call.services.keyring;
+    let other = fields.connection.parsed_url()?.filter(|url| !stored.url.is_same_address(url));
+    let url = other.clone().unwrap_or_else(|| stored.url.clone());
+    let mut settings = UpstreamSettings { ca: stored.ca.clone(), ..UpstreamSettings::new("", url) };
+    settings.token_host.clone_from(&stored.token_host);
+    fields.apply_token_host(&mut settings)?;
+    let entered = credentials(&call, &fields.connection)?;
+    let has_moved = has_moved(stored, &settings, call.caller.role);
+    let sign_in = match entered.amend(stored.credentials.as_ref(), has_moved, keyring) {
+        Ok(CredentialChange::Set(pair)) => signing_in(Some(pair)),
+        Ok(CredentialChange::Cleared) => UpstreamCredentials::Anonymous,
+        Ok(CredentialChange::Kept) => UpstreamCredentials::of(stored.credentials.as_ref(), keyring),
+        // The parameters are valid. A stored password that cannot be decrypted is a test result like any other.
+        Err(ApiError::Sealed(reason)) => UpstreamCredentials::Sealed(reason),
+        Err(error) => return Err(error),
+    };
+    if let Some(url) = &other {
+        permitted_address(&call, url).await?;
+    }
+    run(call, Target { group: upstream.group, stored: Some(upstream.id), settings, sign_in }).await
+}
+
+fn signing_in(pair: Option<UsernamePassword>) -> UpstreamCredentials {
+    pair.map_or(UpstreamCredentials::Anonymous, |UsernamePassword { username, password }| {
+        UpstreamCredentials::Password { username, password }
+    })
+}
+
+/// Refuses a closed IP address. A host name is not resolved here: if a name at a closed address gave 400 and an unknown
+/// name did not, a reader could map the names of a network that it cannot reach. A test of a name at a closed address
+/// fails like that of an unknown name, see [`described`].
+async fn permitted_address(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
+    match url.api("").host() {
+        Some(Host::Domain(_)) | None => Ok(()),
+        Some(_) => permitted(call, url).await,
+    }
+}
+
+struct Target {
+    group: GroupId,
+    /// `None` if the upstream does not exist yet.
+    stored: Option<UpstreamId>,
+    settings: UpstreamSettings,
+    sign_in: UpstreamCredentials,
+}
+
+/// Runs in its own task, so that the test is recorded and counts as running even if the client disconnects.
+async fn run(call: SettingsCall, target: Target) -> Result<Reply, ApiError> {
+    let result = tokio::spawn(async move { test(&call, target).await }).await;
+    Reply::json(&result.map_err(|error| ApiError::Internal(error.to_string()))?)
+}
+
+async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
+    let Target { group, stored, settings, sign_in } = target;
+    let upstream = Upstream {
+        id: UNSAVED_UPSTREAM,
+        group,
+        settings,
+        epoch: Epoch(0),
+        created_at: Timestamp(0),
+        updated_at: Timestamp(0),
+    };
+    let mut source = upstream.source();
+    if let UpstreamCredentials::Password { username, password } = &sign_in {
+        // A sign-in that works ends the pause of all upstreams with these credentials.
+        source.credential = call.services.keyring.credential_id(username, password);
+    }
+    let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
+    let mut view = UpstreamView { source, ..UpstreamView::new(upstream, label, sign_in) };
+    let saved = stored.and_then(|id| call.common.snapshots.current().upstream(id));
+    if let Some(saved) = saved.filter(|saved| {
+        saved.source == view.source && saved.upstream.settings.token_host == view.upstream.settings.token_host
+    }) {
+        view.upstream.id = saved.upstream.id;
+        view.upstream.settings.name.clone_from(&saved.upstream.settings.name);
+        view.label = Arc::clone(&saved.label);
+    }
+    let key = (call.caller.group, call.caller.role == Role::Reader);
+    let turn = call.services.connection_tests.take(&key);
+    let (result, is_for_admins) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
+        Ok(_turn) => connect(call, &view).await,
+        Err(_) => (failed("not tested: too many connection tests are running; try again in a moment"), false),
+    };
+    // The maintainers of the group read the audit log.
+    let recorded = if is_for_admins { failed(NO_REGISTRY).result } else { result.result.clone() };
+    let outcome = recorded.unwrap_or_else(|| "ok".to_owned());
+    call.record(tried(group, stored, &view.upstream.settings.url.origin()), outcome).await;
+    result
+}
+
+/// Also returns whether the result shows more than other callers would see.
+async fn connect(call: &SettingsCall, view: &UpstreamView) -> (ConnectionTest, bool) {
+    let client = &call.services.client;
+    let hides_ports = call.caller.role != Role::Admin
+        && on_behalf_of(Some(call.caller.group), client.reveals_network(&view.upstream.settings.url)).await;
+    let deadline = connection_test::deadline(client, call.caller.group);
+    let reach =
+        if hides_ports || call.caller.role == Role::Admin { NetworkReach::Opened } else { NetworkReach::public() };
+    // Enforced during the test, because a name that was public a moment ago may now resolve to an internal address.
+    let tested = reach.limit(connection_test::run(client, view, &deadline)).await;
+    let Err(fault) = &tested else { return (test_result(&tested), false) };
+    // The operator needs the exact cause, which the caller must not learn.
+    info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
+    if !hides_ports || is_answer(fault) {
+        return (test_result(&tested), call.caller.role == Role::Admin && !is_answer(fault));
+    }
+    if matches!(fault, UpstreamFault::ForeignRealm(_)) {
+        // A registry has answered. This text names the setting, but not the host.
+        return (failed(&fault.to_string()), false);
+    }
+    tokio::time::sleep(deadline.remaining()).await;
+    (failed(NO_REGISTRY), false)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn results_have_the_texts_of_the_contract() {
+        let status = |status| UpstreamFault::Status { status, retry_after: None };
+        for (fault, expected) in [
+            (status(StatusCode::UNAUTHORIZED), "Error: 401 - Unauthorized"),
+            (UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN), "Error: 403 - Forbidden"),
+            (status(StatusCode::SERVICE_UNAVAILABLE), "Error: 503 - Service Unavailable"),
+            (UpstreamFault::Timeout(Duration::from_secs(1)), "Error: Connection timeout"),
+        ] {
+            let expected = ConnectionTest { success: false, result: Some(expected.to_owned()) };
+            assert_eq!(test_result(&Err(fault)), expected);
+        }
+        assert_eq!(serde_json::to_string(&test_result(&Ok(()))).unwrap(), r#"{"success":true}"#);
+    }
+}

@@ -1,0 +1,71 @@
+//! Which virtual registries use which upstreams: A1 to A3 of the contract, and VU5 for upstreams of other groups.
+
+use roadstead_api::{self as api, LinkFields, LinkPosition, SharedLinkFields, v1, v4};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{Link, LinkId};
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+
+use super::registries::unexpected;
+use crate::call::Call;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::with(v4::CREATE_LINK, create),
+        Route::with(v4::MOVE_LINK, shift),
+        Route::new(v4::DELETE_LINK, delete),
+        Route::with(v1::CREATE_LINK, share),
+    ]
+}
+
+/// The link with the number in the path, if the caller is authorised for its registry.
+fn link(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
+    let id = LinkId(call.id());
+    let link = configuration.links.iter().find(|link| link.id == id).ok_or(ApiError::NotFound)?;
+    call.registry(configuration, link.registry.0)?;
+    Ok(*link)
+}
+
+async fn create(call: Call, fields: LinkFields) -> Result<Reply, ApiError> {
+    link_upstream(&call, &fields, false, false).await
+}
+
+/// Only an admin is authorised for both groups.
+async fn share(call: Call, fields: SharedLinkFields) -> Result<Reply, ApiError> {
+    let open_shared_upstreams = fields.open_shared_upstreams.unwrap_or_default();
+    link_upstream(&call, &fields.common, true, open_shared_upstreams).await
+}
+
+async fn link_upstream(
+    call: &Call,
+    fields: &LinkFields,
+    across_groups: bool,
+    open_shared_upstreams: bool,
+) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let registry = call.registry(&configuration, fields.registry_id)?;
+    let upstream = call.upstream(&configuration, fields.upstream_id)?;
+    let at_most = call.common.limits.upstreams_per_registry;
+    let command = Command::Link { registry: registry.id, upstream: upstream.id, at_most, across_groups };
+    let (outcome, _) = call.change_openly(command, open_shared_upstreams).await?;
+    let Outcome::Linked { link, position } = outcome else { return Err(unexpected(&outcome)) };
+    Reply::json(&api::Link::from(Link { id: link, registry: registry.id, upstream: upstream.id, position }))
+}
+
+async fn shift(call: Call, LinkPosition { position }: LinkPosition) -> Result<Reply, ApiError> {
+    let link = link(&call, &call.configuration().await?)?;
+    // A position past the end means the last one. A position below 1 becomes 0, which is refused.
+    let position = u32::try_from(position.max(0)).unwrap_or(u32::MAX);
+    let (outcome, _) = call.change(Command::MoveLink { id: link.id, position }).await?;
+    let Outcome::Linked { position, .. } = outcome else { return Err(unexpected(&outcome)) };
+    Reply::json(&api::Link::from(Link { position, ..link }))
+}
+
+async fn delete(call: Call) -> Result<Reply, ApiError> {
+    let link = link(&call, &call.configuration().await?)?;
+    call.change(Command::Unlink(link.id)).await?;
+    Ok(Reply::empty())
+}

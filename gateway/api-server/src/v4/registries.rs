@@ -1,0 +1,85 @@
+//! Virtual registries: R1 to R6 of the contract.
+
+use roadstead_api::spec::{description, name};
+use roadstead_api::{Registry, RegistryFields, RegistryUpstream, RegistryWithUpstreams, v4};
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::metadata::command::{Command, CreateRegistry, UpdateRegistry};
+use roadstead_proto::metadata::outcome::Outcome;
+
+use crate::call::{Call, find_group};
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(v4::LIST_REGISTRIES, list),
+        Route::with(v4::CREATE_REGISTRY, create),
+        Route::new(v4::SHOW_REGISTRY, show),
+        Route::with(v4::UPDATE_REGISTRY, update),
+        Route::new(v4::DELETE_REGISTRY, delete),
+        Route::new(v4::PURGE_REGISTRY, purge),
+    ]
+}
+
+async fn list(call: Call) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = call.group(&configuration)?;
+    let of_the_group = configuration.registries.iter().filter(|registry| registry.group == group.id);
+    Reply::json(&of_the_group.map(Registry::from).collect::<Vec<_>>())
+}
+
+async fn create(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
+    let group = call.group_name()?;
+    match find_group(&call.configuration().await?, &group) {
+        Ok(existing) => call.authorise(existing.id)?,
+        // An admin's call creates the group. For other callers it does not exist.
+        Err(_) if call.caller.role == Role::Admin => {}
+        Err(error) => return Err(error),
+    }
+    let command = Command::CreateRegistry(CreateRegistry {
+        group: group.reference().ok_or_else(|| ApiError::invalid("id"))?,
+        create_group: call.caller.role == Role::Admin,
+        name: name(&fields.name.unwrap_or_default())?,
+        description: fields.description.as_deref().map(description).transpose()?.flatten(),
+        at_most: call.common.limits.registries_per_group,
+    });
+    let (outcome, configuration) = call.change(command).await?;
+    let Outcome::RegistryCreated { registry, .. } = outcome else { return Err(unexpected(&outcome)) };
+    Reply::json(&Registry::from(&call.registry(&configuration, registry.0)?))
+}
+
+async fn show(call: Call) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let registry = call.registry(&configuration, call.id())?;
+    let registry_upstreams = RegistryUpstream::list(&configuration, registry.id);
+    Reply::json(&RegistryWithUpstreams { common: (&registry).into(), registry_upstreams })
+}
+
+async fn update(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
+    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let command = Command::UpdateRegistry(UpdateRegistry {
+        name: fields.name.as_deref().map(name).transpose()?,
+        description: fields.description.as_deref().map(description).transpose()?,
+        ..UpdateRegistry::of(registry.id)
+    });
+    let (_, configuration) = call.change(command).await?;
+    Reply::json(&Registry::from(&call.registry(&configuration, registry.id.0)?))
+}
+
+async fn delete(call: Call) -> Result<Reply, ApiError> {
+    let registry = call.registry(&call.configuration().await?, call.id())?;
+    call.change(Command::DeleteRegistry(registry.id)).await?;
+    Ok(Reply::empty())
+}
+
+async fn purge(call: Call) -> Result<Reply, ApiError> {
+    let registry = call.registry(&call.configuration().await?, call.id())?;
+    call.change(Command::PurgeRegistry(registry.id)).await?;
+    Ok(Reply::empty())
+}
+
+/// The error for an outcome that does not belong to the applied command.
+pub(crate) fn unexpected(outcome: &Outcome) -> ApiError {
+    ApiError::Internal(format!("unexpected outcome {outcome:?}"))
+}

@@ -1,0 +1,134 @@
+//! Recognises requests that have already passed through this cluster, because one of its upstreams leads back to it.
+//!
+//! Every request to an upstream names the clusters that it has passed through in `CDN-Loop` (RFC 8586), the header by
+//! which caches in a row detect loops. `Via` would not do: some servers disable functions for requests with it, and
+//! another Roadstead would take them for requests through a proxy.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use tokio::task::futures::TaskLocalFuture;
+
+pub const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+
+/// Most clusters that a request may pass through.
+const CLUSTERS_MAX: usize = 8;
+
+/// The prefix of a cluster's name. 16 hexadecimal digits follow.
+pub const CLUSTER_NAME_PREFIX: &str = "roadstead-";
+
+tokio::task_local! {
+    static PASSED_CLUSTERS: Option<PassedClusters>;
+}
+
+/// The clusters that a request has passed through.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct PassedClusters {
+    pub names: HeaderValue,
+    /// Whether this cluster is one of them.
+    pub has_returned: bool,
+}
+
+/// The names by which a cluster recognises itself. The first one is in its requests; the others are former names.
+#[derive(Debug, Clone)]
+pub struct ClusterNames(Arc<[String]>);
+
+/// The request has already passed through this cluster, or through too many.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LoopDetected;
+
+impl ClusterNames {
+    pub fn new(names: Vec<String>) -> Self {
+        Self(names.into())
+    }
+
+    /// Returns the clusters that a request has passed through.
+    ///
+    /// An upstream may be another registry of this cluster. So a request may return once, but directly: a way back over
+    /// another cluster always is a loop.
+    pub fn passed(&self, headers: &HeaderMap) -> Result<Option<PassedClusters>, LoopDetected> {
+        if !headers.contains_key(&CDN_LOOP) {
+            return Ok(None);
+        }
+        let lines = headers.get_all(&CDN_LOOP).iter().filter_map(|line| line.to_str().ok());
+        let entries = lines.flat_map(|line| line.split(',')).map(|entry| entry.split(';').next().unwrap_or_default());
+        // Other names are not passed on: by sending them, a client could make an upstream refuse a shared request.
+        let clusters: Vec<&str> = entries.map(str::trim).filter(|name| is_cluster_name(name)).collect();
+        let is_own = |name: &&&str| self.0.iter().any(|own| own == **name);
+        let returns = clusters.iter().filter(is_own).count();
+        let returned_directly = clusters.last().as_ref().is_some_and(is_own);
+        if clusters.len() > CLUSTERS_MAX || returns > 1 || (returns == 1 && !returned_directly) {
+            return Err(LoopDetected);
+        }
+        let names = HeaderValue::from_str(&clusters.join(", ")).ok().filter(|names| !names.is_empty());
+        Ok(names.map(|names| PassedClusters { names, has_returned: returns > 0 }))
+    }
+
+    /// The value of `CDN-Loop` for a request to an upstream: what the client's request has passed through, and this
+    /// cluster.
+    pub fn header(&self) -> Option<HeaderValue> {
+        let own = self.0.first()?;
+        let passed = passed_clusters();
+        let passed = passed.as_ref().and_then(|passed| passed.names.to_str().ok());
+        HeaderValue::from_str(&passed.map_or_else(|| own.clone(), |passed| format!("{passed}, {own}"))).ok()
+    }
+}
+
+fn is_cluster_name(name: &str) -> bool {
+    let id = name.strip_prefix(CLUSTER_NAME_PREFIX);
+    id.is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// Handles a request that has passed through these clusters.
+pub fn passed_through<F: Future>(clusters: PassedClusters, answer: F) -> TaskLocalFuture<Option<PassedClusters>, F> {
+    PASSED_CLUSTERS.scope(Some(clusters), answer)
+}
+
+/// The clusters that the current request has passed through.
+pub fn passed_clusters() -> Option<PassedClusters> {
+    PASSED_CLUSTERS.try_with(Clone::clone).ok().flatten()
+}
+
+/// Wraps work for a request that continues in a task of its own, and may send requests to upstreams.
+pub fn carried<F: Future>(work: F) -> TaskLocalFuture<Option<PassedClusters>, F> {
+    PASSED_CLUSTERS.scope(passed_clusters(), work)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: &str = "roadstead-00000000000000aa";
+    const FORMER: &str = "roadstead-00000000000000bb";
+    const OTHER: &str = "roadstead-00000000000000cc";
+
+    fn passed(lines: &[&str]) -> Result<Option<String>, LoopDetected> {
+        let headers = lines.iter().map(|line| (CDN_LOOP, HeaderValue::from_str(line).unwrap())).collect();
+        let passed = ClusterNames::new(vec![OWN.into(), FORMER.into()]).passed(&headers)?;
+        Ok(passed.map(|clusters| clusters.names.to_str().unwrap().to_owned()))
+    }
+
+    #[test]
+    fn a_request_may_return_once_and_directly() {
+        assert_eq!(passed(&[]), Ok(None));
+        assert_eq!(passed(&["cloudflare; loops=1, roadstead-x, fastly"]), Ok(None));
+        for own in [OWN, FORMER] {
+            assert_eq!(passed(&[own]), Ok(Some(own.to_owned())));
+            assert_eq!(passed(&[&format!("{OTHER}, cdn"), own]), Ok(Some(format!("{OTHER}, {own}"))));
+            assert_eq!(passed(&[own, OTHER]), Err(LoopDetected));
+            assert_eq!(passed(&[&format!("{own};a=b,{OWN}")]), Err(LoopDetected));
+        }
+        assert!(passed(&[OTHER; CLUSTERS_MAX]).is_ok());
+        assert_eq!(passed(&[OTHER; CLUSTERS_MAX + 1]), Err(LoopDetected));
+    }
+
+    #[tokio::test]
+    async fn requests_to_upstreams_name_all_clusters_on_the_way() {
+        let names = ClusterNames::new(vec![OWN.into(), FORMER.into()]);
+        assert_eq!(names.header().unwrap(), OWN);
+        let task = async { tokio::spawn(carried(async move { names.header() })).await.unwrap() };
+        let passed = PassedClusters { names: HeaderValue::from_static(OTHER), has_returned: false };
+        let header = passed_through(passed, task).await;
+        assert_eq!(header.unwrap(), format!("{OTHER}, {OWN}"));
+    }
+}

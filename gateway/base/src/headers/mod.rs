@@ -1,0 +1,6 @@
+//! The HTTP headers that several parts of a gateway read or write.
+
+pub mod cache_status;
+pub mod client_address;
+pub mod content_headers;
+pub mod loop_detection;

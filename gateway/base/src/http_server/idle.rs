@@ -1,0 +1,213 @@
+//! The open connections of a listener. Idle ones are closed after [`limits::CONNECTION_IDLE`], or earlier if the
+//! process has no file descriptors left. In that case, connections whose clients do not read are closed too, and those
+//! that never had an authorized request. Of the latter, a listener keeps a [limited number](unidentified) in any case.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_proto::limits;
+use roadstead_rpc::unidentified;
+use tokio::time::Instant;
+
+use super::connection::{ClientConnection, CloseMode};
+use crate::headers::client_address::ClientNetwork;
+
+/// To make room for new connections, one in this many without progress is closed.
+const CLOSED_PART: usize = 4;
+/// How long a request may wait for an upstream. After that, its connection may be closed to make room, like an idle
+/// one.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// A client that reads nothing of its response for this long counts as disconnected.
+const STALLED_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// See the module documentation.
+#[derive(Default)]
+pub(super) struct OpenConnections {
+    /// From the oldest to the newest.
+    all: Vec<OpenConnection>,
+    /// Connections without an authorized request at the last count, and all newer ones.
+    unidentified: usize,
+}
+
+struct OpenConnection {
+    connection: Arc<ClientConnection>,
+    client: ClientNetwork,
+    accepted: Instant,
+    /// The value of `ClientConnection::progress` at the last check.
+    progress: u32,
+    quiet_since: Instant,
+}
+
+impl OpenConnection {
+    /// Checks for progress. Returns the time since which there has been none.
+    fn check_progress(&mut self, now: Instant) -> Instant {
+        let progress = self.connection.progress();
+        if progress != self.progress {
+            self.progress = progress;
+            self.quiet_since = now;
+        }
+        self.quiet_since
+    }
+}
+
+impl OpenConnections {
+    pub(super) fn add(&mut self, connection: Arc<ClientConnection>, client: ClientNetwork, now: Instant) {
+        if self.unidentified >= unidentified::most() {
+            self.close_unidentified(unidentified::most());
+        }
+        self.unidentified += 1;
+        self.all.push(OpenConnection { connection, client, accepted: now, progress: 0, quiet_since: now });
+    }
+
+    /// Closes connections that never had an authorized request, until three quarters of `most` remain. A quarter at a
+    /// time, so that a flood does not cause a search for each connection.
+    fn close_unidentified(&mut self, most: usize) {
+        let is_unidentified = |open: &&OpenConnection| !open.connection.authorized().is_set();
+        let open =
+            self.all.iter().filter(|open| Arc::strong_count(&open.connection) > 1 && !open.connection.is_closing());
+        let mut found: Vec<_> =
+            open.filter(is_unidentified).map(|open| (open.client, Arc::clone(&open.connection))).collect();
+        let surplus = unidentified::remove_surplus(&mut found, most - most / 4, |(client, _)| *client);
+        surplus.iter().for_each(|(_, connection)| connection.close(CloseMode::AtOnce));
+        self.unidentified = found.len();
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Closes connections that have been idle for too long. A client that ignores the graceful close is cut off at the
+    /// next check.
+    pub(super) fn close_idle(&mut self, now: Instant) {
+        // The task of a closed connection has dropped its reference.
+        self.all.retain(|open| Arc::strong_count(&open.connection) > 1);
+        for open in &mut self.all {
+            let quiet = now.duration_since(open.check_progress(now));
+            let is_idle = open.connection.is_idle();
+            if quiet >= STALLED_MAX {
+                open.connection.close(CloseMode::AtOnce);
+            } else if is_idle && quiet >= limits::CONNECTION_IDLE {
+                let closes_gracefully = open.progress > 0 && !open.connection.is_closing();
+                open.connection.close(if closes_gracefully { CloseMode::Gracefully } else { CloseMode::AtOnce });
+            }
+        }
+    }
+
+    /// Closes some of the idle, stalled or unauthorized connections, starting with the oldest in that state. Returns
+    /// how many.
+    pub(super) fn make_room(&mut self, now: Instant) -> usize {
+        let mut quiet = Vec::new();
+        for open in &mut self.all {
+            let quiet_since = open.check_progress(now);
+            let since = if !open.connection.authorized().is_set() {
+                // Without credentials, a client could keep a connection busy for ever: with responses that it does not
+                // read, or requests that it resets.
+                open.accepted
+            } else if open.connection.is_idle() {
+                quiet_since
+            } else {
+                quiet_since + STALLED_AFTER
+            };
+            if since <= now {
+                quiet.push((since, Arc::clone(&open.connection)));
+            }
+        }
+        quiet.sort_by_key(|(since, _)| *since);
+        quiet.truncate(quiet.len().div_ceil(CLOSED_PART));
+        quiet.iter().for_each(|(_, connection)| connection.close(CloseMode::AtOnce));
+        quiet.len()
+    }
+
+    pub(super) fn close(&self, mode: CloseMode) {
+        self.all.iter().for_each(|open| open.connection.close(mode));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use async_trait::async_trait;
+    use axum::body::Body;
+    use http::Response;
+
+    use super::*;
+    use crate::http_server::connection::RunningRequest;
+    use crate::http_server::{AnswerBudgets, IncomingRequest, RequestHandler};
+    use crate::metrics::load::Load;
+
+    struct EmptyResponse;
+
+    #[async_trait]
+    impl RequestHandler for EmptyResponse {
+        async fn answer(&self, _: IncomingRequest) -> Response<Body> {
+            Response::default()
+        }
+    }
+
+    fn new_connection() -> Arc<ClientConnection> {
+        ClientConnection::new(Arc::new(EmptyResponse), Load::default(), AnswerBudgets::default())
+    }
+
+    fn client(last: u8) -> ClientNetwork {
+        std::net::IpAddr::from([192, 0, 2, last]).into()
+    }
+
+    #[test]
+    fn silent_connections_leave_room_for_other_clients_and_for_those_that_are_known() {
+        let began = Instant::now();
+        let mut connections = OpenConnections::default();
+        let mut open = |last| {
+            let connection = new_connection();
+            connections.add(Arc::clone(&connection), client(last), began);
+            connection
+        };
+        let known = open(1);
+        let other = open(2);
+        known.authorized().set(true);
+        let silent: Vec<_> = (0..2 * unidentified::most()).map(|_| open(1)).collect();
+        let kept = silent.iter().filter(|connection| !connection.is_closing()).count();
+        assert!(kept <= unidentified::most(), "{kept}");
+        assert!(!known.is_closing() && !other.is_closing());
+        assert!(!silent[silent.len() - kept].is_closing(), "the newest ones remain");
+    }
+
+    #[test]
+    fn connections_that_were_idle_for_longest_are_closed_first() {
+        let began = Instant::now();
+        let all = [(); 8].map(|()| new_connection());
+        let mut connections = OpenConnections::default();
+        // The last connection has been idle for longest.
+        for (age, connection) in (0..).zip(&all) {
+            connections.add(Arc::clone(connection), client(1), began - Duration::from_secs(age));
+        }
+        assert_eq!(connections.make_room(began), 2);
+        assert_eq!(
+            all.map(|connection| connection.is_closing()),
+            [false, false, false, false, false, false, true, true]
+        );
+    }
+
+    #[test]
+    fn a_client_without_credentials_cannot_keep_a_connection_busy() {
+        let began = Instant::now();
+        let connection = new_connection();
+        let _unread = RunningRequest::new(Arc::clone(&connection));
+        let mut connections = OpenConnections::default();
+        connections.add(Arc::clone(&connection), client(1), began);
+        drop(RunningRequest::new(Arc::clone(&connection)));
+        assert_eq!(connections.make_room(began), 1, "a request that was reset does not keep the connection open");
+    }
+
+    #[test]
+    fn a_connection_whose_client_reads_nothing_is_closed_after_a_while() {
+        let began = Instant::now();
+        let connection = new_connection();
+        connection.authorized().set(true);
+        let _request = RunningRequest::new(Arc::clone(&connection));
+        let mut connections = OpenConnections::default();
+        connections.add(Arc::clone(&connection), client(1), began);
+        assert_eq!(connections.make_room(began), 0, "its request may wait for an upstream");
+        let _another = RunningRequest::new(Arc::clone(&connection));
+        assert_eq!(connections.make_room(began + STALLED_AFTER), 1);
+        assert!(connection.is_closing());
+    }
+}

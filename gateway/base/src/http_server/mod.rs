@@ -1,0 +1,137 @@
+//! A listener and its connections: limits on requests, request ids, and graceful shutdown.
+//!
+//! The time after which a connection is idle is `CONNECTION_IDLE` in `roadstead_proto::limits`.
+
+mod connection;
+mod handshake;
+mod idle;
+mod request;
+pub mod request_body;
+mod unread_answers;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use connection::{ClientConnection, CloseMode};
+use futures::future::BoxFuture;
+use idle::OpenConnections;
+use roadstead_proto::limits;
+use tokio::net::TcpListener;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::warn;
+
+use crate::metrics::load::Load;
+pub use handshake::{ListenerTransport, ServerCertificate};
+pub use request::{Authorized, IncomingRequest, RequestHandler};
+use unread_answers::AnswerBudgets;
+pub use unread_answers::HasOwnBudget;
+
+/// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How often that is logged: it lasts until an operator acts, and accepting is retried ten times a second.
+const ACCEPT_FAILURES_LOGGED_EVERY: Duration = Duration::from_secs(60);
+
+/// The source of connections: TCP in production, a simulated network in tests.
+#[async_trait]
+pub trait Listener: Send + 'static {
+    /// The next connection, and the client's address.
+    async fn accept(&mut self) -> io::Result<(Box<dyn roadstead_rpc::Connection>, SocketAddr)>;
+}
+
+#[async_trait]
+impl Listener for TcpListener {
+    async fn accept(&mut self) -> io::Result<(Box<dyn roadstead_rpc::Connection>, SocketAddr)> {
+        let (stream, peer) = TcpListener::accept(self).await?;
+        let _ = stream.set_nodelay(true);
+        Ok((Box::new(stream), peer))
+    }
+}
+
+/// Connections that could not be accepted.
+#[derive(Debug, Default)]
+struct AcceptFailures {
+    logged_at: Option<Instant>,
+    unlogged: u64,
+}
+
+impl AcceptFailures {
+    /// Counts a failure. Returns the number of failures since the last log line, if another one is due.
+    fn add(&mut self, now: Instant) -> Option<u64> {
+        self.unlogged += 1;
+        if self.logged_at.is_some_and(|at| now.duration_since(at) < ACCEPT_FAILURES_LOGGED_EVERY) {
+            return None;
+        }
+        self.logged_at = Some(now);
+        Some(std::mem::take(&mut self.unlogged))
+    }
+}
+
+/// Serves until `stop`, then waits for running requests, at most `drain_timeout`. Requests count towards `load`.
+pub fn serve(
+    listener: Box<dyn Listener>,
+    transport: ListenerTransport,
+    handler: Arc<dyn RequestHandler>,
+    load: Load,
+    stop: CancellationToken,
+    drain_timeout: Duration,
+) -> BoxFuture<'static, ()> {
+    Box::pin(accept_all(listener, transport, handler, load, stop, drain_timeout))
+}
+
+async fn accept_all(
+    mut listener: Box<dyn Listener>,
+    transport: ListenerTransport,
+    handler: Arc<dyn RequestHandler>,
+    load: Load,
+    stop: CancellationToken,
+    drain_timeout: Duration,
+) {
+    let mut connections = OpenConnections::default();
+    let budgets = AnswerBudgets::default();
+    let tasks = TaskTracker::new();
+    let mut failures = AcceptFailures::default();
+    let mut checks = tokio::time::interval(limits::CONNECTION_CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let accepted = tokio::select! {
+            () = stop.cancelled() => break,
+            _ = checks.tick(), if !connections.is_empty() => {
+                connections.close_idle(Instant::now());
+                continue;
+            }
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok((stream, peer)) => {
+                let connection = ClientConnection::new(Arc::clone(&handler), load.clone(), budgets.clone());
+                // An IPv4 client of an IPv6 listener counts as an IPv4 client.
+                let client = peer.ip().to_canonical();
+                connections.add(Arc::clone(&connection), client.into(), Instant::now());
+                tasks.spawn(connection.serve(stream, client, transport.clone()));
+            }
+            Err(error) => {
+                let closed = connections.make_room(Instant::now());
+                if let Some(times) = failures.add(Instant::now()) {
+                    warn!(%error, times, closed, "connections could not be accepted, so idle ones were closed: if too many files are open, raise the limit (ulimit -n)");
+                }
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    connections.close(CloseMode::Gracefully);
+    tasks.close();
+    if tokio::time::timeout(drain_timeout, tasks.wait()).await.is_err() {
+        warn!(timeout = ?drain_timeout, "connections are still open at the end of the drain timeout: they are closed");
+        connections.close(CloseMode::AtOnce);
+    }
+}
+
+#[cfg(test)]
+#[path = "http_server_tests.rs"]
+mod tests;

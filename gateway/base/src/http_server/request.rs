@@ -1,0 +1,70 @@
+//! A request, and the trait that answers it.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use axum::Router;
+use axum::body::Body;
+use http::request::Parts;
+use http::{HeaderValue, Request, Response};
+use tower::ServiceExt as _;
+use tracing::{Instrument as _, info_span};
+
+#[derive(Debug)]
+pub struct IncomingRequest {
+    /// Request line and headers.
+    pub head: Parts,
+    /// The body; its reader limits the size.
+    pub body: Body,
+    /// Appears in log lines and in the response's `X-Request-Id`.
+    pub id: HeaderValue,
+    pub client: IpAddr,
+    /// To be set when the request is authorized.
+    pub authorized: Authorized,
+}
+
+/// What a client has proved, on its connection and in one request.
+#[derive(Debug, Clone, Default)]
+pub struct Authorized {
+    /// Whether the connection has had an authorized request. If file descriptors run out, the others can be closed even
+    /// while they have running requests.
+    connection: Arc<AtomicBool>,
+    /// Per request, because a load balancer sends the requests of many clients over one connection.
+    is_signed_in: Arc<AtomicBool>,
+}
+
+impl Authorized {
+    /// Marks the request as authorized: by valid credentials, or as an anonymous pull.
+    pub fn set(&self, is_signed_in: bool) {
+        self.connection.store(true, Ordering::Relaxed);
+        self.is_signed_in.store(is_signed_in, Ordering::Relaxed);
+    }
+
+    pub fn is_signed_in(&self) -> bool {
+        self.is_signed_in.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.connection.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn for_next_request(&self) -> Self {
+        Self { connection: Arc::clone(&self.connection), is_signed_in: Arc::default() }
+    }
+}
+
+/// Handles the requests of a listener.
+#[async_trait]
+pub trait RequestHandler: Send + Sync + 'static {
+    async fn answer(&self, request: IncomingRequest) -> Response<Body>;
+}
+
+#[async_trait]
+impl RequestHandler for Router {
+    async fn answer(&self, IncomingRequest { head, body, id, .. }: IncomingRequest) -> Response<Body> {
+        let response = self.clone().oneshot(Request::from_parts(head, body));
+        response.instrument(info_span!("request", ?id)).await.unwrap_or_else(|never| match never {})
+    }
+}

@@ -1,0 +1,48 @@
+//! Reads request bodies completely, with limits on size and time.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::future::poll_immediate;
+use http_body_util::BodyExt as _;
+use roadstead_proto::limits;
+
+use crate::limits::buffer_memory::Buffer;
+
+/// How long a body may take to arrive.
+const API_BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BodyError {
+    /// The body is longer than [`limits::API_BODY_MAX`].
+    TooLarge,
+    /// The body broke off, or took longer than `API_BODY_TIMEOUT`.
+    Broken,
+    /// The buffer budget has no memory left, or too many requests wait for their body.
+    Busy,
+}
+
+/// Reads the body of a request to the management API or the token endpoint.
+pub async fn read(body: Body, buffer: Buffer) -> Result<Bytes, BodyError> {
+    let (pending, owner) = buffer.pending();
+    let mut reading = pin!(read_all(body, buffer));
+    // Most bodies arrive together with their headers.
+    if let Some(read) = poll_immediate(&mut reading).await {
+        return read;
+    }
+    let _slot = pending.try_take(&owner).ok_or(BodyError::Busy)?;
+    tokio::time::timeout(API_BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::Broken))
+}
+
+async fn read_all(mut body: Body, mut buffer: Buffer) -> Result<Bytes, BodyError> {
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(|_| BodyError::Broken)?.into_data() else { continue };
+        if buffer.len() + data.len() > limits::API_BODY_MAX {
+            return Err(BodyError::TooLarge);
+        }
+        buffer.push(&data).map_err(|_| BodyError::Busy)?;
+    }
+    Ok(buffer.into_bytes())
+}

@@ -1,0 +1,236 @@
+//! Memory for answers that clients have not read yet. Every response of a listener passes through it, except for the
+//! bodies of blobs.
+//!
+//! When they take too much, some of them end, and their clients see a broken connection or stream: the larger an answer is and the
+//! longer its client has read nothing, the sooner. So clients that do not read make room for the others, however many addresses they
+//! have, and no request is refused.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::channel::oneshot;
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::telemetry::log_limit::LogLimit;
+
+/// Memory for the unread answers of one [`UnreadAnswers`].
+const UNREAD_MAX: usize = 64 * 1024 * 1024;
+/// Answers up to this size do not count, and larger ones are sent in pieces of it. Nearly all manifests are smaller, and a connection
+/// has at most a hundred answers.
+const PIECE_BYTES: usize = 16 * 1024;
+/// The same for a connection that has had no authorized request.
+const UNAUTHORIZED_PIECE_BYTES: usize = 2 * 1024;
+
+/// An extension of a response whose body limits the memory of its unread parts itself. They are sent without a copy.
+#[derive(Debug, Clone, Copy)]
+pub struct HasOwnBudget;
+
+/// See the module documentation. Clones share the memory.
+#[derive(Debug, Clone, Default)]
+pub(super) struct UnreadAnswers(Arc<Mutex<HeldContents>>);
+
+#[derive(Debug, Default)]
+struct HeldContents {
+    total_bytes: usize,
+    /// All clients that read the same manifest of the cache hold one content.
+    contents: HashMap<MemoryRange, HeldContent>,
+    last_id: u64,
+}
+
+/// Address and length.
+type MemoryRange = (usize, usize);
+
+#[derive(Debug)]
+struct HeldContent {
+    /// Distinguishes the content from a later one at the same address.
+    id: u64,
+    bytes: Bytes,
+    readers: usize,
+    /// When one of the readers last took a piece.
+    read_at: Instant,
+}
+
+/// The memory of a listener. Clients that have not signed in end no answers of those that have.
+#[derive(Debug, Clone, Default)]
+pub(super) struct AnswerBudgets {
+    pub(super) signed_in: UnreadAnswers,
+    pub(super) others: UnreadAnswers,
+}
+
+impl UnreadAnswers {
+    fn held(&self) -> MutexGuard<'_, HeldContents> {
+        // Poisoning is ignored: no critical section leaves inconsistent values.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a frame of a response until its last piece is taken. Returns the frame if it is too small to count.
+    pub(super) fn hold(&self, bytes: Bytes, is_authorized: bool) -> Result<UnreadFrame, Bytes> {
+        let piece_bytes = if is_authorized { PIECE_BYTES } else { UNAUTHORIZED_PIECE_BYTES };
+        if bytes.len() <= piece_bytes {
+            return Err(bytes);
+        }
+        let range = (bytes.as_ptr() as usize, bytes.len());
+        let id = self.held().add(range, bytes);
+        Ok(UnreadFrame { answers: self.clone(), range, id, piece_bytes, sent: 0, last_piece: None })
+    }
+}
+
+impl HeldContents {
+    /// Adds a reader of `bytes`. Returns the id of the content.
+    fn add(&mut self, range: MemoryRange, bytes: Bytes) -> u64 {
+        let now = Instant::now();
+        if let Some(held) = self.contents.get_mut(&range) {
+            held.readers += 1;
+            held.read_at = now;
+            return held.id;
+        }
+        self.last_id += 1;
+        self.total_bytes += bytes.len();
+        self.contents.insert(range, HeldContent { id: self.last_id, bytes, readers: 1, read_at: now });
+        self.make_room(range, now);
+        self.last_id
+    }
+
+    /// Ends answers until the others fit, but not the new one.
+    fn make_room(&mut self, new: MemoryRange, now: Instant) {
+        static LOGGED: LogLimit = LogLimit::new();
+        while self.total_bytes > UNREAD_MAX {
+            let others = self.contents.iter().filter(|(range, _)| **range != new);
+            let cost = |held: &HeldContent| held.bytes.len() as u128 * now.duration_since(held.read_at).as_nanos();
+            let Some(range) = others.max_by_key(|(_, held)| cost(held)).map(|(range, _)| *range) else { return };
+            self.remove(range);
+            if LOGGED.allows() {
+                warn!("clients do not read their answers: some were ended, because the memory for them is used up");
+            }
+        }
+    }
+
+    fn remove(&mut self, range: MemoryRange) {
+        if let Some(held) = self.contents.remove(&range) {
+            self.total_bytes -= held.bytes.len();
+        }
+    }
+
+    fn get(&mut self, range: MemoryRange, id: u64) -> Option<&mut HeldContent> {
+        self.contents.get_mut(&range).filter(|held| held.id == id)
+    }
+}
+
+/// The answer was ended to make room for others.
+#[derive(Debug, thiserror::Error)]
+#[error("the client did not read its answer, and the memory was needed for others")]
+pub(super) struct EndedUnread;
+
+/// A large frame of an answer. It refers to the content, so that the content can be dropped while nothing polls the body.
+pub(super) struct UnreadFrame {
+    answers: UnreadAnswers,
+    range: MemoryRange,
+    id: u64,
+    piece_bytes: usize,
+    sent: usize,
+    last_piece: Option<oneshot::Receiver<()>>,
+}
+
+struct Piece {
+    bytes: Vec<u8>,
+    _dropped: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl UnreadFrame {
+    /// Waits until the last piece is written. Otherwise pieces would gather in the connection's buffers, where they do not count.
+    pub(super) fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, EndedUnread>> {
+        if let Some(last_piece) = &mut self.last_piece {
+            let _ = ready!(last_piece.poll_unpin(cx));
+        }
+        let (_dropped, last_piece) = oneshot::channel();
+        self.last_piece = Some(last_piece);
+        let bytes = self.answers.held().get(self.range, self.id).map(|held| {
+            held.read_at = Instant::now();
+            held.bytes.clone()
+        });
+        let unsent = bytes.ok_or(EndedUnread)?.slice(self.sent..);
+        // A copy, because a slice would keep the whole content in memory until the client has read it.
+        let bytes = unsent[..unsent.len().min(self.piece_bytes)].to_vec();
+        self.sent += bytes.len();
+        Poll::Ready(Ok(Bytes::from_owner(Piece { bytes, _dropped })))
+    }
+
+    pub(super) fn is_sent(&self) -> bool {
+        self.sent == self.range.1
+    }
+}
+
+impl Drop for UnreadFrame {
+    fn drop(&mut self) {
+        let mut contents = self.answers.held();
+        let Some(held) = contents.get(self.range, self.id) else { return };
+        held.readers -= 1;
+        if held.readers == 0 {
+            contents.remove(self.range);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const SIZE: usize = 1024 * 1024;
+
+    fn takes_a_piece(frame: &mut UnreadFrame) -> bool {
+        matches!(frame.poll_piece(&mut Context::from_waker(std::task::Waker::noop())), Poll::Ready(Ok(_)))
+    }
+
+    fn is_complete(mut frame: UnreadFrame) -> bool {
+        while !frame.is_sent() && takes_a_piece(&mut frame) {}
+        frame.is_sent()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_answers_end_when_memory_is_short() {
+        let answers = UnreadAnswers::default();
+        let answer = || answers.hold(vec![7; SIZE].into(), true).unwrap();
+        let unread = answer();
+        tokio::time::advance(Duration::from_secs(60)).await;
+        let mut slow = answer();
+        tokio::time::advance(Duration::from_secs(60)).await;
+        assert!(takes_a_piece(&mut slow));
+        let others: Vec<_> = (0..UNREAD_MAX / SIZE - 1).map(|_| answer()).collect();
+        assert!(!is_complete(unread), "it made room");
+        assert!(is_complete(slow), "its client reads, if slowly");
+        assert!(others.into_iter().all(is_complete));
+        assert_eq!(answers.held().total_bytes, 0);
+        assert!(answers.held().contents.is_empty());
+    }
+
+    #[tokio::test]
+    async fn clients_of_the_same_content_share_its_memory() {
+        let answers = UnreadAnswers::default();
+        let cached = Bytes::from(vec![7; SIZE]);
+        let frames: Vec<_> = (0..2 * UNREAD_MAX / SIZE).map(|_| answers.hold(cached.clone(), true).unwrap()).collect();
+        assert_eq!(answers.held().total_bytes, SIZE);
+        assert!(frames.into_iter().all(is_complete));
+        assert_eq!(answers.held().total_bytes, 0);
+    }
+
+    #[tokio::test]
+    async fn the_next_piece_is_copied_when_the_last_one_is_written() {
+        let mut frame = UnreadAnswers::default().hold(vec![7; SIZE].into(), true).unwrap();
+        let unwritten = std::future::poll_fn(|context| frame.poll_piece(context)).await.unwrap();
+        assert!(!takes_a_piece(&mut frame));
+        drop(unwritten);
+        assert!(takes_a_piece(&mut frame));
+    }
+}

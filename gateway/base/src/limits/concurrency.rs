@@ -1,0 +1,464 @@
+//! Concurrency limits that are shared fairly between upstreams, groups or clients.
+//!
+//! Each key may hold twice as many slots as are free. So a key that keeps all of its slots leaves a third of the
+//! total to the others, two such keys leave a fifth, and a new key always finds some. Released slots go to the
+//! waiting keys in turn.
+
+use std::collections::{HashMap, VecDeque};
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::configuration::upstream::SourceId;
+use tokio::sync::{oneshot, watch};
+
+/// A client in limits. Machines behind one address count separately if they sign in with different tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum ClientKey {
+    /// Work that no client waits for.
+    Background,
+    /// The group, the kind of principal (`token`, `job` or `person`), and the name of its account.
+    Account(GroupId, &'static str, Arc<str>),
+    /// The address of an anonymous client. All addresses of an IPv6 client's network count as one.
+    Address(IpAddr),
+}
+
+/// A client, and the group of the registry that it pulls from.
+#[derive(Debug, Clone)]
+pub struct Requester {
+    pub group: GroupId,
+    pub client: ClientKey,
+    /// The registry whose traffic the work counts for. It has no effect on limits.
+    pub registry: Option<RegistryId>,
+    /// The slots of its request. Work for the request may go on after the client has disconnected, and keeps them.
+    pub slots: Option<RequestSlots>,
+}
+
+impl PartialEq for Requester {
+    fn eq(&self, other: &Self) -> bool {
+        (self.group, &self.client) == (other.group, &other.client)
+    }
+}
+
+impl Eq for Requester {}
+
+impl Hash for Requester {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.group, &self.client).hash(state);
+    }
+}
+
+impl Requester {
+    /// Work for a group that no client waits for.
+    pub fn background(group: GroupId) -> Self {
+        Self { group, client: ClientKey::Background, registry: None, slots: None }
+    }
+
+    /// The same client without its slots: for a queue, which may keep it for longer than the request.
+    pub fn key(&self) -> Self {
+        Self { slots: None, ..self.clone() }
+    }
+}
+
+/// The clients that wait for the same work. It begins when the first of them gets a slot, so that a client with many
+/// requests does not delay others that request the same content.
+#[derive(Debug, Clone)]
+pub struct Requesters(Arc<watch::Sender<Vec<Requester>>>);
+
+/// Most clients that take turns for the same work. One of so many soon gets a slot.
+const REQUESTERS_MAX: usize = 64;
+
+impl Requesters {
+    pub fn new(first: Requester) -> Self {
+        Self(Arc::new(watch::Sender::new(vec![first])))
+    }
+
+    /// The client that began the work, without its slots.
+    pub fn initiator(&self) -> Requester {
+        self.0.borrow()[0].key()
+    }
+
+    /// The group of each client.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.0.borrow().iter().map(|requester| requester.group).collect()
+    }
+
+    pub fn add(&self, requester: &Requester) {
+        self.0.send_if_modified(|requesters| {
+            let is_new = requesters.len() < REQUESTERS_MAX && !requesters.contains(requester);
+            if is_new {
+                requesters.push(requester.clone());
+            }
+            is_new
+        });
+    }
+
+    /// Waits for the first slot that one of the clients gets. Clients may be added meanwhile.
+    pub async fn first<P, F: Future<Output = P>>(&self, take: impl Fn(Requester) -> F) -> P {
+        let mut requesters = self.0.subscribe();
+        let mut queued = 0;
+        let mut slots = FuturesUnordered::new();
+        loop {
+            let new = requesters.borrow_and_update()[queued..].to_vec();
+            queued += new.len();
+            slots.extend(new.into_iter().map(&take));
+            tokio::select! {
+                Some(slot) = slots.next() => return slot,
+                Ok(()) = requesters.changed() => {}
+            }
+        }
+    }
+}
+
+/// A fair concurrency limit. Clones share their slots.
+pub struct ConcurrencyLimits<K>(Arc<Mutex<Limits<K>>>);
+
+struct Limits<K> {
+    total: usize,
+    taken: usize,
+    max_per_key: usize,
+    running: HashMap<K, usize>,
+    /// In the order in which the keys get the next slots.
+    waiting: VecDeque<(K, VecDeque<oneshot::Sender<()>>)>,
+}
+
+/// A slot to run. Dropping it lets the next waiter run.
+pub struct Slot {
+    _held: Box<dyn Send + Sync>,
+}
+
+/// The slots of a client's request. They are in the extensions of its response, whose body holds them until it ends.
+pub type RequestSlots = Arc<[Slot]>;
+
+impl fmt::Debug for Slot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Slot")
+    }
+}
+
+impl<K> fmt::Debug for ConcurrencyLimits<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ConcurrencyLimits")
+    }
+}
+
+impl<K> Clone for ConcurrencyLimits<K> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+struct Held<K: Clone + Eq + Hash> {
+    limits: ConcurrencyLimits<K>,
+    key: K,
+}
+
+impl<K: Clone + Eq + Hash> Drop for Held<K> {
+    fn drop(&mut self) {
+        self.limits.lock().release(&self.key);
+    }
+}
+
+/// A request that waits for a slot. A slot that was granted but not received is returned on drop.
+struct Queued<K: Clone + Eq + Hash> {
+    limits: ConcurrencyLimits<K>,
+    key: K,
+    granted: oneshot::Receiver<()>,
+}
+
+impl<K: Clone + Eq + Hash> Drop for Queued<K> {
+    fn drop(&mut self) {
+        self.granted.close();
+        if self.granted.try_recv().is_ok() {
+            self.limits.lock().release(&self.key);
+        }
+    }
+}
+
+impl<K> ConcurrencyLimits<K> {
+    fn lock(&self) -> MutexGuard<'_, Limits<K>> {
+        // Poisoning is ignored: no critical section leaves inconsistent values.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<K: Clone + Eq + Hash> Limits<K> {
+    fn is_free_for(&self, key: &K) -> bool {
+        let free = self.total.saturating_sub(self.taken);
+        self.running.get(key).copied().unwrap_or_default() < free.saturating_mul(2).min(self.max_per_key)
+    }
+
+    fn take(&mut self, key: &K) {
+        self.taken += 1;
+        *self.running.entry(key.clone()).or_default() += 1;
+    }
+
+    fn release(&mut self, key: &K) {
+        self.taken -= 1;
+        if let Some(running) = self.running.get_mut(key) {
+            *running -= 1;
+            if *running == 0 {
+                self.running.remove(key);
+            }
+        }
+        while self.grant_next() {}
+    }
+
+    /// Grants one slot to the first key in the queue that may have it. Returns whether there was one.
+    fn grant_next(&mut self) -> bool {
+        for _ in 0..self.waiting.len() {
+            let Some((key, mut queue)) = self.waiting.pop_front() else { return false };
+            let mut is_granted = false;
+            while !is_granted && self.is_free_for(&key) {
+                let Some(next) = queue.pop_front() else { break };
+                // A waiter that was dropped takes no slot.
+                is_granted = next.send(()).is_ok();
+            }
+            if is_granted {
+                self.take(&key);
+            }
+            if !queue.is_empty() {
+                self.waiting.push_back((key, queue));
+            }
+            if is_granted {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
+    /// Allows `total` slots in total, and at most `max_per_key` for one key.
+    pub fn new(total: usize, max_per_key: usize) -> Self {
+        let limits = Limits { total, taken: 0, max_per_key, running: HashMap::new(), waiting: VecDeque::new() };
+        Self(Arc::new(Mutex::new(limits)))
+    }
+
+    /// Changes the number of slots. If more are in use, they stay valid.
+    pub fn resize(&self, total: usize) {
+        let mut limits = self.lock();
+        limits.total = total;
+        while limits.grant_next() {}
+    }
+
+    /// Whether requests wait for a slot.
+    pub fn has_queue(&self) -> bool {
+        !self.lock().waiting.is_empty()
+    }
+
+    /// Whether a clone exists. Each slot has one.
+    fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
+    fn held(&self, key: &K) -> Slot {
+        Slot { _held: Box::new(Held { limits: self.clone(), key: key.clone() }) }
+    }
+
+    /// Returns a slot if one is free now.
+    pub fn try_take(&self, key: &K) -> Option<Slot> {
+        let mut limits = self.lock();
+        if !limits.is_free_for(key) {
+            return None;
+        }
+        limits.take(key);
+        drop(limits);
+        Some(self.held(key))
+    }
+
+    pub async fn take(&self, key: &K) -> Slot {
+        let granted = {
+            let mut limits = self.lock();
+            let queue = limits.waiting.iter().position(|(other, _)| other == key);
+            if queue.is_none() && limits.is_free_for(key) {
+                limits.take(key);
+                None
+            } else {
+                let (grant, granted) = oneshot::channel();
+                match queue {
+                    Some(position) => limits.waiting[position].1.push_back(grant),
+                    None => limits.waiting.push_back((key.clone(), VecDeque::from([grant]))),
+                }
+                Some(granted)
+            }
+        };
+        if let Some(granted) = granted {
+            let mut queued = Queued { limits: self.clone(), key: key.clone(), granted };
+            // The sender stays in the queue until it grants the slot, so this cannot fail.
+            let _ = (&mut queued.granted).await;
+        }
+        self.held(key)
+    }
+}
+
+/// Limits work for upstreams, fairly between groups, between the sources of each group, and between the clients of each
+/// source. A source that stalls blocks neither other groups nor the other sources of its group.
+#[derive(Debug)]
+pub struct SourceLimits {
+    per_group: usize,
+    of_a_client: usize,
+    groups: ConcurrencyLimits<GroupId>,
+    /// Bounded by the number of groups.
+    shares: Mutex<HashMap<GroupId, GroupShares>>,
+    /// The limits of the sources in use.
+    clients: Mutex<HashMap<(GroupId, SourceId), ConcurrencyLimits<ClientKey>>>,
+}
+
+/// How the slots of a group are shared.
+#[derive(Debug, Clone)]
+struct GroupShares {
+    /// One client leaves a third to the others, over all sources.
+    clients: ConcurrencyLimits<ClientKey>,
+    /// What a client waits for at one source does not keep it from another.
+    sources: ConcurrencyLimits<(ClientKey, SourceId)>,
+}
+
+/// Slots of a client at a source, in its group, and of the group.
+#[derive(Debug)]
+pub struct SourceSlot {
+    _of_client: Slot,
+    _in_group: [Slot; 2],
+    _of_group: Slot,
+}
+
+impl SourceLimits {
+    /// Allows `total` slots in total, and at most `per_group` for one group. One client gets at most `of_a_client` for a
+    /// source, and all its clients together half as many again.
+    pub fn new(total: usize, per_group: usize, of_a_client: usize) -> Self {
+        let groups = ConcurrencyLimits::new(total, per_group);
+        Self { per_group, of_a_client, groups, shares: Mutex::default(), clients: Mutex::default() }
+    }
+
+    fn of_a_source(&self) -> usize {
+        self.of_a_client + self.of_a_client / 2
+    }
+
+    fn clients(&self) -> MutexGuard<'_, HashMap<(GroupId, SourceId), ConcurrencyLimits<ClientKey>>> {
+        // Poisoning is ignored: every critical section only inserts or removes.
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub async fn take(&self, Requester { group, client, .. }: Requester, source: &SourceId) -> SourceSlot {
+        let clients = {
+            let mut clients = self.clients();
+            let key = (group, source.clone());
+            if !clients.contains_key(&key) {
+                clients.retain(|_, limits| limits.is_shared());
+            }
+            clients.entry(key).or_insert_with(|| ConcurrencyLimits::new(self.of_a_source(), self.of_a_client)).clone()
+        };
+        let shares = {
+            let new = || GroupShares {
+                clients: ConcurrencyLimits::new(usize::MAX, (self.per_group * 2 / 3).max(1)),
+                sources: ConcurrencyLimits::new(self.per_group, self.of_a_source()),
+            };
+            self.shares.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone()
+        };
+        // From the narrowest limit to the widest: requests that wait for a stalled source hold no slot of the group.
+        let of_client = clients.take(&client).await;
+        let in_group = [shares.clients.take(&client).await, shares.sources.take(&(client, source.clone())).await];
+        SourceSlot { _of_client: of_client, _in_group: in_group, _of_group: self.groups.take(&group).await }
+    }
+
+    /// Whether requests of a group to a source wait for a slot.
+    pub fn has_queue(&self, group: GroupId, source: &SourceId) -> bool {
+        self.clients().get(&(group, source.clone())).is_some_and(ConcurrencyLimits::has_queue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use roadstead_proto::configuration::upstream::{Base, CredentialId};
+
+    use super::*;
+
+    fn requester(group: u64, name: &str) -> Requester {
+        let client = ClientKey::Account(GroupId(group), "token", name.into());
+        Requester { client, ..Requester::background(GroupId(group)) }
+    }
+
+    #[tokio::test]
+    async fn each_key_leaves_slots_to_the_others() {
+        let limits = ConcurrencyLimits::new(12, 12);
+        let take_all = |key| std::iter::from_fn(|| limits.try_take(&key)).collect::<Vec<_>>();
+        let first = take_all("a");
+        assert_eq!(first.len(), 8);
+        let second = take_all("b");
+        assert_eq!(second.len(), 3, "of the four that the first key left");
+        let newcomer = limits.take(&"c").now_or_never();
+        assert!(newcomer.is_some(), "a new key always gets a slot");
+        drop((first, second, newcomer));
+        assert_eq!(take_all("a").len(), 8, "all slots were released");
+        assert_eq!(ConcurrencyLimits::new(12, 2).try_take(&"a").iter().count(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_stalled_source_blocks_no_other_source_of_its_group() {
+        let limits = SourceLimits::new(32, 12, 6);
+        let take = |group, account, client: &str| {
+            let base = Base::from_stored("https://one:443".to_owned());
+            let source = SourceId { base, credential: CredentialId([account; 16]) };
+            limits.take(requester(group, client), &source).now_or_never()
+        };
+        let mut stalled: Vec<_> = std::iter::from_fn(|| take(1, 1, "a")).collect();
+        assert_eq!(stalled.len(), 6);
+        stalled.extend([take(1, 1, "b"), take(1, 1, "c")].into_iter().flatten());
+        assert_eq!(stalled.len(), 8, "a client leaves slots to the others");
+        stalled.extend(take(1, 1, "d"));
+        assert!(stalled.len() == 9 && take(1, 1, "e").is_none());
+        assert!(take(1, 2, "a").is_some() && take(2, 1, "a").is_some());
+        let elsewhere = take(1, 2, "a").into_iter().chain(take(1, 2, "a")).chain(take(1, 2, "a")).count();
+        assert!(elsewhere < 3 && take(1, 2, "f").is_some(), "nor does a client that waits for two sources");
+        stalled.pop();
+        assert!(take(1, 1, "a").is_none() && take(1, 1, "e").is_some());
+    }
+
+    #[tokio::test]
+    async fn work_begins_when_the_first_of_its_clients_gets_a_slot() {
+        let limits = ConcurrencyLimits::new(3, 3);
+        let many = requester(1, "many");
+        let few = requester(1, "few");
+        let held = [limits.take(&many).await, limits.take(&many).await];
+        let requesters = Requesters::new(many);
+        let mut slot = Box::pin(requesters.first(async |requester| limits.take(&requester).await));
+        assert!(slot.as_mut().now_or_never().is_none());
+        requesters.add(&few);
+        assert!(slot.now_or_never().is_some());
+        drop(held);
+        assert!(limits.lock().running.is_empty() && !limits.has_queue());
+    }
+
+    #[tokio::test]
+    async fn a_limit_that_grows_lets_waiting_requests_run() {
+        let limits = ConcurrencyLimits::new(1, 8);
+        let held = limits.take(&"a").await;
+        let mut next = Box::pin(limits.take(&"b"));
+        assert!(next.as_mut().now_or_never().is_none());
+        limits.resize(4);
+        assert!(next.now_or_never().is_some());
+        limits.resize(1);
+        assert!(limits.try_take(&"c").is_none());
+        drop(held);
+        assert!(limits.try_take(&"c").is_some());
+    }
+
+    #[tokio::test]
+    async fn waiting_callers_get_slots_in_order() {
+        let limits = ConcurrencyLimits::new(2, 1);
+        let held = limits.take(&"a").await;
+        let mut first = Box::pin(limits.take(&"a"));
+        let mut second = Box::pin(limits.take(&"a"));
+        assert!(first.as_mut().now_or_never().is_none() && second.as_mut().now_or_never().is_none());
+        drop(held);
+        // A slot that was granted but not received is returned.
+        drop(first);
+        assert!(second.now_or_never().is_some());
+        assert!(limits.lock().running.is_empty() && limits.lock().waiting.is_empty());
+    }
+}

@@ -1,0 +1,121 @@
+//! Remembers answers for a while: "not here", faults, challenges, tokens, lists, rate budgets, pauses.
+
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_proto::clock::Clock;
+use roadstead_proto::time::Monotonic;
+
+use crate::memory::bounded_cache::Cache;
+
+/// An answer and how long it counts. The time begins when the upstream gave the answer, and reading does not renew it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Timed<V> {
+    pub answer: V,
+    pub at: Monotonic,
+    pub validity: Duration,
+}
+
+impl<V> Timed<V> {
+    pub fn until(&self) -> Monotonic {
+        self.at.after(self.validity)
+    }
+
+    pub fn is_valid(&self, now: Monotonic) -> bool {
+        now < self.until()
+    }
+
+    /// Ends the answer if the contrary was observed after it.
+    pub fn disprove(&mut self, observed_at: Monotonic) {
+        if self.at < observed_at {
+            self.validity = Duration::ZERO;
+        }
+    }
+}
+
+/// [`Timed`] answers by key. Only the code that sends the request may insert its answer.
+pub struct Remembered<K, V> {
+    answers: Cache<K, Timed<V>>,
+    clock: Arc<dyn Clock>,
+}
+
+impl<K, V> Clone for Remembered<K, V> {
+    fn clone(&self) -> Self {
+        Self { answers: self.answers.clone(), clock: Arc::clone(&self.clock) }
+    }
+}
+
+impl<K, V> Remembered<K, V>
+where
+    K: Hash + Eq + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+{
+    /// Remembers at most `capacity` answers.
+    pub fn new(capacity: u64, clock: Arc<dyn Clock>) -> Self {
+        Self { answers: Cache::new(capacity), clock }
+    }
+
+    /// Remembers answers whose weights add up to at most `capacity`.
+    pub fn weighed(
+        capacity: u64,
+        clock: Arc<dyn Clock>,
+        weigh: impl Fn(&K, &V) -> u32 + Send + Sync + 'static,
+    ) -> Self {
+        Self { answers: Cache::weighed(capacity, move |key, timed: &Timed<V>| weigh(key, &timed.answer)), clock }
+    }
+
+    /// Remembers an answer that has just arrived.
+    pub fn insert(&self, key: K, answer: V, validity: Duration) {
+        self.answers.insert(key, Timed { answer, at: self.clock.monotonic(), validity });
+    }
+
+    /// The answer, until its time is over.
+    pub fn get(&self, key: &K) -> Option<V> {
+        self.last(key).filter(|timed| timed.is_valid(self.clock.monotonic())).map(|timed| timed.answer)
+    }
+
+    /// The last answer, even if its time is over.
+    pub fn last(&self, key: &K) -> Option<Timed<V>> {
+        self.answers.get(key)
+    }
+
+    pub fn remove(&self, key: &K) {
+        self.answers.remove(key);
+    }
+
+    /// Removes the answers whose keys match.
+    pub fn remove_if(&self, matches: impl Fn(&K) -> bool) {
+        self.answers.iter().filter(|entry| matches(&entry.0)).for_each(|entry| self.remove(&entry.0));
+    }
+
+    pub fn clear(&self) {
+        self.answers.clear();
+    }
+
+    /// The number of entries.
+    pub fn count(&self) -> u64 {
+        self.answers.count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::clock::ManualClock;
+    use roadstead_proto::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn reading_an_answer_does_not_renew_it() {
+        let clock = Arc::new(ManualClock::at(Timestamp(0)));
+        let answers = Remembered::new(10, Arc::clone(&clock) as _);
+        answers.insert("a", 1, Duration::from_secs(10));
+        for _ in 0..3 {
+            assert_eq!(answers.get(&"a"), Some(1));
+            clock.advance(Duration::from_secs(3));
+        }
+        clock.advance(Duration::from_secs(1));
+        assert_eq!(answers.get(&"a"), None);
+    }
+}

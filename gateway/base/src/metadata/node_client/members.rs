@@ -1,0 +1,230 @@
+//! The nodes of the group: their names and addresses, the nearest one, and the leader.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use roadstead_proto::limits;
+use roadstead_proto::metadata::MetaError;
+use roadstead_rpc::{Dialer, ProcessRole};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tracing::{debug, warn};
+
+/// How often all members are called at once to find the nearest, and names are resolved again.
+const META_REFRESH_EVERY: Duration = Duration::from_secs(30);
+
+/// The nodes of a group, as known to this client.
+pub(super) struct Members {
+    names: Vec<String>,
+    dialer: Dialer,
+    state: Mutex<MemberState>,
+    /// Held while names are resolved, so that concurrent callers share the result.
+    lookup_lock: tokio::sync::Mutex<()>,
+    /// Held by the one caller that probes whether any member answers again.
+    probe_lock: tokio::sync::Mutex<()>,
+    hedges: Semaphore,
+}
+
+#[derive(Default)]
+struct MemberState {
+    addresses: Vec<String>,
+    looked_up_at: Option<Instant>,
+    /// The member that answered first when all were called, and when that was.
+    nearest: Option<(String, Instant)>,
+    leader: Option<String>,
+    /// Members that timed out on a leader call and have not answered one since. A leader that is cut off from the other
+    /// nodes times out, because it still believes that it leads.
+    timed_out: Vec<String>,
+    /// No member answered the last call.
+    are_unreachable: bool,
+    /// The last leader call found no leader until its deadline.
+    is_leaderless: bool,
+    /// How long the slowest of the recent leader calls took.
+    latency: Duration,
+}
+
+impl Members {
+    pub(super) fn new(names: Vec<String>, dialer: Dialer) -> Self {
+        Self {
+            names,
+            dialer,
+            state: Mutex::default(),
+            lookup_lock: tokio::sync::Mutex::default(),
+            probe_lock: tokio::sync::Mutex::default(),
+            hedges: Semaphore::new(limits::META_HEDGES_MAX),
+        }
+    }
+
+    pub(super) fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    fn state(&self) -> MutexGuard<'_, MemberState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn channel(&self, address: &str) -> Result<Channel, MetaError> {
+        self.dialer.channel(address, ProcessRole::Node).map_err(|error| MetaError::Unavailable(error.to_string()))
+    }
+
+    /// The addresses of all members; resolves the names again if that is due.
+    pub(super) async fn addresses(&self) -> Result<Vec<String>, MetaError> {
+        let (addresses, is_due) = {
+            let state = self.state();
+            let is_due = state.looked_up_at.is_none_or(|at| at.elapsed() >= META_REFRESH_EVERY);
+            (state.addresses.clone(), is_due)
+        };
+        if !is_due {
+            return Ok(addresses);
+        }
+        self.resolve_names().await
+    }
+
+    /// Resolves all names. The previous addresses of a name stay in use while DNS fails.
+    pub(super) async fn resolve_names(&self) -> Result<Vec<String>, MetaError> {
+        let before = self.state().looked_up_at;
+        let _guard = self.lookup_lock.lock().await;
+        if self.state().looked_up_at != before {
+            return Ok(self.state().addresses.clone());
+        }
+        let lookups = futures::future::join_all(self.names.iter().map(|name| self.resolve(name))).await;
+        let mut addresses = Vec::new();
+        let mut failed = None;
+        for lookup in lookups {
+            match lookup {
+                Ok(found) => addresses.extend(found),
+                Err(error) => failed = Some(error),
+            }
+        }
+        let mut state = self.state();
+        state.looked_up_at = Some(Instant::now());
+        if failed.is_some() {
+            addresses.append(&mut state.addresses);
+        }
+        let mut unique = std::collections::HashSet::new();
+        addresses.retain(|address| unique.insert(address.clone()));
+        state.addresses = addresses;
+        if state.addresses.is_empty() {
+            state.looked_up_at = None;
+            let reason = failed.unwrap_or_else(|| "no nodes are configured".to_owned());
+            return Err(MetaError::Unavailable(reason));
+        }
+        Ok(state.addresses.clone())
+    }
+
+    pub(super) async fn resolve(&self, name: &str) -> Result<Vec<String>, String> {
+        match tokio::time::timeout(limits::RPC_CONNECT_TIMEOUT, self.dialer.resolve(name)).await {
+            Ok(Ok(addresses)) if !addresses.is_empty() => Ok(addresses),
+            Ok(Ok(_)) => Err(format!("the name `{name}` has no address")),
+            Ok(Err(error)) => Err(format!("the name `{name}` cannot be resolved: {error}")),
+            Err(_) => Err(format!("the name `{name}` could not be resolved in time")),
+        }
+        .inspect_err(|reason| warn!(reason, "the address of a metadata node is unknown"))
+    }
+
+    /// The nearest member; `None` if it is time to call all members again.
+    pub(super) fn nearest(&self) -> Option<String> {
+        let state = self.state();
+        let (address, since) = state.nearest.as_ref()?;
+        (since.elapsed() < META_REFRESH_EVERY).then(|| address.clone())
+    }
+
+    /// A permit to call all members at once; `None` if [`limits::META_HEDGES_MAX`] calls hold one.
+    pub(super) fn hedge(&self) -> Option<SemaphorePermit<'_>> {
+        self.hedges.try_acquire().ok()
+    }
+
+    /// Records that `address` answered first, or as the only one.
+    pub(super) fn set_nearest(&self, address: &str) {
+        let mut state = self.state();
+        state.are_unreachable = false;
+        if state.nearest.as_ref().is_none_or(|(nearest, _)| nearest != address) {
+            debug!(address, "the nearest node has changed");
+        }
+        state.nearest = Some((address.to_owned(), Instant::now()));
+    }
+
+    pub(super) fn record_answer(&self) {
+        self.state().are_unreachable = false;
+    }
+
+    /// Records that no member answered a whole call.
+    pub(super) fn record_unreachable(&self) {
+        let mut state = self.state();
+        state.nearest = None;
+        if !std::mem::replace(&mut state.are_unreachable, true) {
+            warn!(nodes = ?self.names, "no metadata node answers");
+        }
+    }
+
+    /// Whether no member answered the last call.
+    pub(super) fn are_unreachable(&self) -> bool {
+        self.state().are_unreachable
+    }
+
+    /// The lock for probing whether any member answers again; `None` if another caller holds it.
+    pub(super) fn try_probe(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        self.probe_lock.try_lock().ok()
+    }
+
+    /// How long the slowest of the recent leader calls took.
+    pub(super) fn latency(&self) -> Duration {
+        self.state().latency
+    }
+
+    /// Records how long a member took to answer a leader call. Earlier calls count less with each answer.
+    pub(super) fn record_latency(&self, latency: Duration) {
+        let mut state = self.state();
+        state.latency = latency.max(state.latency * 7 / 8);
+    }
+
+    pub(super) fn leader(&self) -> Option<String> {
+        self.state().leader.clone()
+    }
+
+    pub(super) fn set_leader(&self, address: &str) {
+        let mut state = self.state();
+        state.is_leaderless = false;
+        if state.leader.as_deref() != Some(address) {
+            debug!(address, "the leader has changed");
+            state.leader = Some(address.to_owned());
+        }
+    }
+
+    /// Records that `address` is not the leader, or does not answer.
+    pub(super) fn clear_leader(&self, address: &str) {
+        let mut state = self.state();
+        if state.leader.as_deref() == Some(address) {
+            state.leader = None;
+        }
+    }
+
+    /// Records that `address` timed out on a leader call. Other members are called before it from now on.
+    pub(super) fn record_timeout(&self, address: &str) {
+        let mut state = self.state();
+        if state.timed_out.iter().all(|timed_out| timed_out != address) {
+            state.timed_out.push(address.to_owned());
+        }
+    }
+
+    /// Records that `address` answered a leader call, with any result.
+    pub(super) fn clear_timeout(&self, address: &str) {
+        self.state().timed_out.retain(|timed_out| timed_out != address);
+    }
+
+    /// Whether `address` timed out on its last leader call.
+    pub(super) fn has_timed_out(&self, address: &str) -> bool {
+        self.state().timed_out.iter().any(|timed_out| timed_out == address)
+    }
+
+    /// Records that a call found no leader until its deadline.
+    pub(super) fn record_leaderless(&self) {
+        self.state().is_leaderless = true;
+    }
+
+    /// Whether a call found no leader until its deadline, and none has been found since.
+    pub(super) fn is_leaderless(&self) -> bool {
+        self.state().is_leaderless
+    }
+}

@@ -1,0 +1,283 @@
+//! The configuration in the form that pulls need: built once per change, read by every pull without a lock.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use roadstead_proto::configuration::label::Label;
+use roadstead_proto::configuration::registry::{
+    ClaimRuleId, Group, GroupId, Registry, RegistryId, TokenId, UpstreamId,
+};
+use roadstead_proto::configuration::rule::UpstreamPolicy;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::{Token, TokenHash};
+use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream, UpstreamSettings};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::namespace::Namespace;
+use tracing::warn;
+
+use super::signing_keys::SigningKeys;
+use crate::oci::mirror_namespace::by_namespace;
+use crate::secrets::encryption::{Keyring, Purpose};
+
+/// The configuration at one revision.
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    pub revision: Revision,
+    pub registries: HashMap<RegistryId, Arc<RegistryView>>,
+    /// Tokens issued by Roadstead.
+    pub tokens: TokenIndex,
+    /// Keys for the JWTs that Roadstead issues.
+    pub signing: SigningKeys,
+    pub groups: HashMap<GroupId, Group>,
+    /// The identity providers whose ID tokens are accepted.
+    pub identity_providers: Vec<IdentityProvider>,
+    /// Rules that map the claims of an ID token to a principal.
+    pub claim_rules: HashMap<ClaimRuleId, ClaimRule>,
+    /// The GitLab instance whose job tokens are accepted.
+    pub gitlab: Option<GitLabInstance>,
+}
+
+/// Tokens issued by Roadstead, indexed by hash for clients that present one, and by id for JWTs that were issued for
+/// one.
+#[derive(Debug, Default)]
+pub struct TokenIndex {
+    by_hash: HashMap<TokenHash, Arc<Token>>,
+    by_id: HashMap<TokenId, Arc<Token>>,
+}
+
+impl FromIterator<Token> for TokenIndex {
+    fn from_iter<I: IntoIterator<Item = Token>>(tokens: I) -> Self {
+        let mut index = Self::default();
+        for token in tokens {
+            let token = Arc::new(token);
+            index.by_hash.insert(token.hash, Arc::clone(&token));
+            index.by_id.insert(token.id, token);
+        }
+        index
+    }
+}
+
+impl TokenIndex {
+    /// Finds the token that a client presented.
+    pub fn presented(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
+        self.by_hash.get(hash)
+    }
+
+    pub fn of(&self, id: TokenId) -> Option<&Arc<Token>> {
+        self.by_id.get(&id)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Token>> {
+        self.by_id.values()
+    }
+}
+
+/// A registry with its upstreams in lookup order.
+#[derive(Debug)]
+pub struct RegistryView {
+    /// Shared, because pulls that rules apply to get a view of their own.
+    pub registry: Arc<Registry>,
+    /// Its name in logs. It depends on other groups, so responses do not contain it.
+    pub label: Arc<Label>,
+    /// In lookup order.
+    pub upstreams: Vec<Arc<UpstreamView>>,
+    /// Whether it is reduced to an upstream that the client named. Its pulls say nothing about the whole registry.
+    pub is_narrowed: bool,
+    /// Whether any of its upstreams has rules or owned names.
+    pub has_rules: bool,
+    /// The same registry, reduced to the one upstream that serves a namespace.
+    pub namespaces: HashMap<Namespace, Arc<RegistryView>>,
+}
+
+/// An upstream with its credentials decrypted, as the registries of one group use it.
+#[derive(Debug, Clone)]
+pub struct UpstreamView {
+    pub upstream: Upstream,
+    pub policy: Arc<UpstreamPolicy>,
+    /// Its name in logs and metrics. It depends on other groups, so responses do not contain it.
+    pub label: Arc<Label>,
+    /// That group, if it is not the owner.
+    pub other_group: Option<GroupId>,
+    /// The upstream's origin and the identity of its credentials.
+    pub source: SourceId,
+    pub sign_in: UpstreamCredentials,
+}
+
+#[derive(Debug, Clone)]
+pub enum UpstreamCredentials {
+    Anonymous,
+    Password {
+        username: String,
+        password: Secret,
+    },
+    /// Credentials that cannot be decrypted, with the reason. Requests are not sent without them, since the upstream
+    /// would see another account.
+    Sealed(String),
+}
+
+impl UpstreamCredentials {
+    /// Decrypts stored credentials.
+    pub fn of(stored: Option<&Credentials>, keyring: &Keyring) -> Self {
+        let Some(Credentials { username, password, .. }) = stored else { return Self::Anonymous };
+        match keyring.open(Purpose::UpstreamPassword, password) {
+            Ok(password) => Self::Password { username: username.clone(), password },
+            Err(error) => Self::Sealed(error.to_string()),
+        }
+    }
+}
+
+impl RegistryView {
+    /// Builds a registry from its upstreams in lookup order.
+    pub fn new(registry: Registry, label: Arc<Label>, upstreams: Vec<Arc<UpstreamView>>) -> Self {
+        let registry = Arc::new(registry);
+        let upstreams_by_namespace = by_namespace(registry.group, upstreams.iter().map(|view| &view.upstream));
+        let namespaces = upstreams_by_namespace
+            .into_iter()
+            .filter_map(|(namespace, upstream)| {
+                let view = upstreams.iter().find(|view| view.upstream.id == upstream.id)?;
+                Some((namespace, Arc::new(Self::narrowed(&registry, &label, view))))
+            })
+            .collect();
+        let has_rules = upstreams.iter().any(|view| view.has_rules());
+        Self { registry, label, upstreams, is_narrowed: false, has_rules, namespaces }
+    }
+
+    /// The registry reduced to one upstream, which the client named.
+    pub fn narrowed(registry: &Arc<Registry>, label: &Arc<Label>, upstream: &Arc<UpstreamView>) -> Self {
+        Self {
+            registry: Arc::clone(registry),
+            label: Arc::clone(label),
+            upstreams: vec![Arc::clone(upstream)],
+            is_narrowed: true,
+            has_rules: upstream.has_rules(),
+            namespaces: HashMap::new(),
+        }
+    }
+
+    /// The registry reduced to the upstreams whose rules allow a pull.
+    pub fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
+        let registry = Arc::clone(&self.registry);
+        Self { registry, label: Arc::clone(&self.label), upstreams, namespaces: HashMap::new(), ..*self }
+    }
+
+    /// The namespace that limits a pull by the path of this registry. A registry with a single upstream was configured as a mirror of
+    /// Docker Hub if clients ask it for that, unless the upstream stands for another registry.
+    pub fn limiting<'a>(&self, namespace: Option<&'a Namespace>) -> Option<&'a Namespace> {
+        let is_implied = |namespace: &Namespace| {
+            UpstreamSettings::implies_hub(self.upstreams.iter().map(|view| &view.upstream.settings))
+                && namespace.is_docker_hub()
+                && !self.namespaces.contains_key(namespace)
+        };
+        namespace.filter(|namespace| !is_implied(namespace))
+    }
+
+    /// The linked upstream with this id.
+    pub fn upstream(&self, id: UpstreamId) -> Option<&Arc<UpstreamView>> {
+        self.upstreams.iter().find(|view| view.upstream.id == id)
+    }
+}
+
+impl Snapshot {
+    /// Builds the snapshot of a configuration and decrypts its credentials.
+    pub fn build(configuration: Configuration, keyring: &Keyring) -> Self {
+        let groups: HashMap<GroupId, Group> = configuration.groups.into_iter().map(|group| (group.id, group)).collect();
+        let upstream_labels =
+            labels(&groups, configuration.upstreams.iter().map(|one| (one.id.0, one.group, &*one.settings.name)));
+        let registry_labels =
+            labels(&groups, configuration.registries.iter().map(|one| (one.id.0, one.group, &*one.name)));
+        let views: HashMap<UpstreamId, Arc<UpstreamView>> = configuration
+            .upstreams
+            .into_iter()
+            .map(|upstream| {
+                (
+                    upstream.id,
+                    Arc::new(UpstreamView::build(Arc::clone(&upstream_labels[&upstream.id.0]), upstream, keyring)),
+                )
+            })
+            .collect();
+        let mut registries: HashMap<RegistryId, (Registry, Vec<Arc<UpstreamView>>)> =
+            configuration.registries.into_iter().map(|registry| (registry.id, (registry, Vec::new()))).collect();
+        // Links are sorted by registry, then by position.
+        for link in configuration.links {
+            if let (Some((registry, linked)), Some(view)) =
+                (registries.get_mut(&link.registry), views.get(&link.upstream))
+            {
+                let of_other_group = || {
+                    let upstream = view.upstream.used_by(registry.group);
+                    Arc::new(UpstreamView { other_group: Some(registry.group), upstream, ..UpstreamView::clone(view) })
+                };
+                linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_other_group() });
+            }
+        }
+        Self {
+            revision: configuration.revision,
+            registries: registries
+                .into_iter()
+                .map(|(id, (registry, linked))| {
+                    (id, Arc::new(RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked)))
+                })
+                .collect(),
+            tokens: configuration.tokens.into_iter().collect(),
+            signing: SigningKeys::build(configuration.signing_keys, keyring),
+            groups,
+            identity_providers: configuration.identity_providers,
+            claim_rules: configuration.claim_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
+            gitlab: configuration.gitlab,
+        }
+    }
+}
+
+/// The labels of objects, which are given as ID, group and name.
+fn labels<'a>(
+    groups: &'a HashMap<GroupId, Group>,
+    objects: impl Iterator<Item = (u64, GroupId, &'a str)>,
+) -> HashMap<u64, Arc<Label>> {
+    let path = |group| groups.get(&group).map_or("", |group| group.path.as_str());
+    let objects: Vec<_> = objects.map(|(id, group, name)| (id, path(group), name)).collect();
+    Label::of_all(&objects).into_iter().map(|(id, label)| (id, Arc::new(label))).collect()
+}
+
+impl Snapshot {
+    /// The path of a group, for logs and metrics.
+    pub fn group_path(&self, id: GroupId) -> String {
+        self.groups.get(&id).map_or_else(|| id.to_string(), |group| group.path.clone())
+    }
+
+    /// The upstreams of all registries. A shared one appears once for each registry.
+    pub fn upstreams(&self) -> impl Iterator<Item = &Arc<UpstreamView>> {
+        self.registries.values().flat_map(|registry| &registry.upstreams)
+    }
+
+    /// The upstream with this id, if any registry uses it.
+    pub fn upstream(&self, id: UpstreamId) -> Option<Arc<UpstreamView>> {
+        self.registries.values().find_map(|registry| registry.upstream(id).cloned())
+    }
+}
+
+impl UpstreamView {
+    /// The view of the upstream's own group.
+    pub fn new(upstream: Upstream, label: Arc<Label>, sign_in: UpstreamCredentials) -> Self {
+        let policy = Arc::new(upstream.settings.policy());
+        Self { source: upstream.source(), sign_in, upstream, policy, label, other_group: None }
+    }
+
+    /// The group whose limits and circuit breakers apply, so that another group takes nothing from the owner.
+    pub fn pulling_group(&self) -> GroupId {
+        self.other_group.unwrap_or(self.upstream.group)
+    }
+
+    fn has_rules(&self) -> bool {
+        let settings = &self.upstream.settings;
+        !settings.rules.as_slice().is_empty() || !settings.owns.patterns().is_empty()
+    }
+
+    fn build(label: Arc<Label>, upstream: Upstream, keyring: &Keyring) -> Self {
+        let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), keyring);
+        if let UpstreamCredentials::Sealed(error) = &sign_in {
+            warn!(upstream = %label, %error, "the stored credentials of an upstream cannot be decrypted: nothing new is pulled from it");
+        }
+        Self::new(upstream, label, sign_in)
+    }
+}

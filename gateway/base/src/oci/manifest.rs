@@ -1,0 +1,412 @@
+//! Parses manifests: their type and their children. Pure functions that never change the bytes.
+
+use std::fmt;
+
+use roadstead_proto::cache::entry::{ContentKind, Descriptor};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::media_type::{self, MediaType};
+use roadstead_proto::limits;
+use serde::de::{IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+/// Most descriptors that are read of one manifest. A 4 MiB manifest could name 40,000.
+const MANIFEST_DESCRIPTORS_MAX: usize = 4096;
+
+/// The fields of OCI and Docker manifests and indexes that the cache needs. Lists may be `null`, since Go writes empty
+/// ones so.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct ManifestOutline<'a> {
+    #[serde(rename = "mediaType")]
+    media_type: Option<String>,
+    #[serde(borrow)]
+    config: Option<&'a RawValue>,
+    #[serde(borrow)]
+    layers: Option<JsonList<'a>>,
+    #[serde(borrow)]
+    manifests: Option<JsonList<'a>>,
+    #[serde(borrow)]
+    blobs: Option<JsonList<'a>>,
+    subject: Option<IgnoredAny>,
+}
+
+/// The first elements of a list, unparsed. So an invalid element does not hide the others, and 4 MiB of `0,` does not
+/// become two million values.
+#[derive(Default)]
+struct JsonList<'a>(Vec<&'a RawValue>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for JsonList<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Listing).map(Self)
+    }
+}
+
+struct Listing;
+
+impl<'de> Visitor<'de> for Listing {
+    type Value = Vec<&'de RawValue>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+        let mut members = Vec::new();
+        while members.len() < MANIFEST_DESCRIPTORS_MAX {
+            match list.next_element()? {
+                Some(member) => members.push(member),
+                None => return Ok(members),
+            }
+        }
+        while list.next_element::<IgnoredAny>()?.is_some() {}
+        Ok(members)
+    }
+}
+
+#[derive(Deserialize)]
+struct ChildDescriptor {
+    #[serde(rename = "mediaType", default)]
+    media_type: String,
+    digest: String,
+    size: u64,
+}
+
+fn descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
+    let child: ChildDescriptor = serde_json::from_str(text.get()).ok()?;
+    let digest = child.digest.parse().ok()?;
+    let media_type = child.media_type.parse().unwrap_or_else(|_| MediaType::octet_stream());
+    Some(Descriptor { digest, size: child.size, media_type, kind })
+}
+
+/// The children that a manifest names, as they are recorded: at most [`limits::DESCRIPTORS_PER_MANIFEST`]. Invalid ones are
+/// skipped. Others can be pulled too, but it is not known which upstream names them.
+pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
+    let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
+    let manifests =
+        outline.manifests.unwrap_or_default().0.into_iter().map(|child| descriptor(child, ContentKind::Manifest));
+    let blobs = outline
+        .config
+        .into_iter()
+        .chain(outline.layers.unwrap_or_default().0)
+        .chain(outline.blobs.unwrap_or_default().0);
+    let blobs = blobs.map(|child| descriptor(child, ContentKind::Blob));
+    manifests.chain(blobs).flatten().take(limits::DESCRIPTORS_PER_MANIFEST).collect()
+}
+
+/// The blobs that clients pull from the registry to get an image or artifact: not those that have another location. Some clients
+/// also pull those that are embedded in the manifest.
+pub fn remote_blobs(bytes: &[u8]) -> Vec<Descriptor> {
+    #[derive(Deserialize)]
+    struct Source {
+        urls: Option<Vec<IgnoredAny>>,
+    }
+    let is_remote = |child: &RawValue| {
+        serde_json::from_str::<Source>(child.get()).is_ok_and(|Source { urls }| urls.is_none_or(|urls| urls.is_empty()))
+    };
+    let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
+    let lists = [outline.layers, outline.blobs].into_iter().flatten();
+    let blobs = outline.config.into_iter().chain(lists.flat_map(|list| list.0));
+    blobs.filter(|child| is_remote(child)).filter_map(|child| descriptor(child, ContentKind::Blob)).collect()
+}
+
+/// An entry of an index: an image, or a further index.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IndexEntry {
+    pub digest: Digest,
+    pub platform: Option<EntryPlatform>,
+}
+
+/// The platform that an index states for an entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct EntryPlatform {
+    pub os: String,
+    pub architecture: String,
+    pub variant: Option<String>,
+}
+
+/// The entries of an index. Empty for the manifest of a single image.
+pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
+    #[derive(Deserialize)]
+    struct Entry {
+        digest: String,
+        platform: Option<EntryPlatform>,
+    }
+    let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
+    let entry = |entry: &RawValue| {
+        let Entry { digest, platform } = serde_json::from_str(entry.get()).ok()?;
+        let platform = platform.filter(|platform| *platform != EntryPlatform::default());
+        Some(IndexEntry { digest: digest.parse().ok()?, platform })
+    };
+    outline.manifests.unwrap_or_default().0.into_iter().filter_map(entry).collect()
+}
+
+/// The starts of the media types of layers that say something about another image: attestations, and cosign's signatures.
+const STATEMENT_TYPES: [&str; 3] = ["application/vnd.in-toto", "application/vnd.dsse.", "application/vnd.dev.cosign."];
+
+/// Whether a manifest is that of an image or another artifact, such as a chart. An index is not, and neither is a signature,
+/// attestation or other referrer: clients download those in addition to an image.
+pub fn is_image(bytes: &[u8]) -> bool {
+    let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
+    let first_layer = outline.layers.and_then(|layers| descriptor(layers.0.first()?, ContentKind::Blob));
+    let is_statement = first_layer
+        .is_some_and(|layer| STATEMENT_TYPES.iter().any(|start| layer.media_type.as_str().starts_with(start)));
+    outline.manifests.is_none() && outline.subject.is_none() && !is_statement
+}
+
+/// Whether the bytes look like a manifest or index of any type: a JSON object with a version, a media type or one of
+/// the known lists. An error response from a proxy is a JSON object too.
+pub fn is_document(bytes: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Shape {
+        schema_version: Option<IgnoredAny>,
+        media_type: Option<IgnoredAny>,
+        config: Option<IgnoredAny>,
+        layers: Option<IgnoredAny>,
+        manifests: Option<IgnoredAny>,
+        fs_layers: Option<IgnoredAny>,
+        blobs: Option<IgnoredAny>,
+    }
+    bytes.trim_ascii_start().starts_with(b"{")
+        && serde_json::from_slice::<Shape>(bytes).is_ok_and(|shape| {
+            let Shape { schema_version, media_type, config, layers, manifests, fs_layers, blobs } = shape;
+            [schema_version, media_type, config, layers, manifests, fs_layers, blobs].iter().any(Option::is_some)
+        })
+}
+
+/// Whether a blob is a manifest or index. An image configuration is a JSON object too, but has no schema version.
+pub fn is_manifest(blob: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Shape {
+        #[serde(rename = "schemaVersion")]
+        _schema_version: u64,
+        layers: Option<IgnoredAny>,
+        manifests: Option<IgnoredAny>,
+        fs_layers: Option<IgnoredAny>,
+        blobs: Option<IgnoredAny>,
+    }
+    blob.trim_ascii_start().starts_with(b"{")
+        && serde_json::from_slice::<Shape>(blob).is_ok_and(|Shape { layers, manifests, fs_layers, blobs, .. }| {
+            [layers, manifests, fs_layers, blobs].iter().any(Option::is_some)
+        })
+}
+
+/// Whether the bytes are a signed manifest of Docker's schema 1, which contains its own `signatures`.
+pub fn is_signed_schema_1(bytes: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Signed {
+        schema_version: u64,
+        #[serde(rename = "signatures")]
+        _signatures: IgnoredAny,
+    }
+    serde_json::from_slice::<Signed>(bytes).is_ok_and(|signed| signed.schema_version == 1)
+}
+
+/// The media type of a manifest that an upstream sent without one: as stated in the manifest, otherwise derived from
+/// its fields.
+pub fn media_type(bytes: &[u8]) -> MediaType {
+    let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
+    let stated = outline.media_type.and_then(|text| text.parse().ok());
+    let by_shape = if outline.manifests.is_some_and(|list| !list.0.is_empty()) {
+        media_type::OCI_INDEX
+    } else {
+        media_type::OCI_MANIFEST
+    };
+    let is_known = outline.config.is_some() || by_shape == media_type::OCI_INDEX;
+    stated.or_else(|| is_known.then(|| by_shape.parse().ok()).flatten()).unwrap_or_else(MediaType::octet_stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+    #[test]
+    fn indexes_signatures_and_attestations_are_not_images() {
+        let with_layer = |kind| format!(r#"{{"layers":[{{"mediaType":"{kind}","digest":"{DIGEST}","size":1}}]}}"#);
+        for (manifest, expected) in [
+            (with_layer("application/vnd.oci.image.layer.v1.tar+gzip"), true),
+            (with_layer("application/vnd.cncf.helm.chart.content.v1.tar+gzip"), true),
+            (r#"{"layers":[],"subject":null}"#.to_owned(), true),
+            (with_layer("application/vnd.in-toto+json"), false),
+            (with_layer("application/vnd.dev.cosign.simplesigning.v1+json"), false),
+            (r#"{"layers":[],"subject":{}}"#.to_owned(), false),
+            (r#"{"manifests":[]}"#.to_owned(), false),
+        ] {
+            assert_eq!(is_image(manifest.as_bytes()), expected, "{manifest}");
+        }
+    }
+
+    #[test]
+    fn children_of_a_manifest_and_of_an_index() {
+        let manifest = format!(
+            r#"{{"config":{{"mediaType":"a/b","digest":"{DIGEST}","size":1}},"layers":[{{"digest":"{DIGEST}","size":2}}]}}"#
+        );
+        let kinds: Vec<_> = children(manifest.as_bytes()).iter().map(|child| (child.kind, child.size)).collect();
+        assert_eq!(kinds, [(ContentKind::Blob, 1), (ContentKind::Blob, 2)]);
+        let index = format!(r#"{{"manifests":[{{"mediaType":"m/n","digest":"{DIGEST}","size":3,"platform":{{}}}}]}}"#);
+        assert_eq!(children(index.as_bytes())[0].kind, ContentKind::Manifest);
+        assert_eq!(media_type(index.as_bytes()).as_str(), media_type::OCI_INDEX);
+        assert_eq!(media_type(manifest.as_bytes()).as_str(), media_type::OCI_MANIFEST);
+        assert_eq!(media_type(br#"{"mediaType":"x/y"}"#).as_str(), "x/y");
+        assert_eq!(media_type(b"no json").as_str(), media_type::OCTET_STREAM);
+    }
+
+    #[test]
+    fn invalid_children_are_left_out() {
+        let manifest = format!(r#"{{"layers":[{{"digest":"md5:00","size":1}},{{"digest":"{DIGEST}","size":2}}]}}"#);
+        assert_eq!(children(manifest.as_bytes()).len(), 1);
+        let odd = format!(
+            r#"{{"manifests":null,"layers":[{{"digest":"{DIGEST}","size":-1}},7,null,{{}},{{"digest":"{DIGEST}","size":2}}]}}"#
+        );
+        assert_eq!(children(odd.as_bytes()).len(), 1);
+        for text in ["", "[]", "{", r#"{"layers":7}"#, r#"{"layers":[{"digest":"x","size":-1}]}"#] {
+            assert!(children(text.as_bytes()).is_empty(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_platforms_of_an_index_and_the_blobs_of_an_image() {
+        let index = format!(
+            r#"{{"manifests":[{{"digest":"{DIGEST}","size":1,"platform":{{"os":"linux","architecture":"arm","variant":"v7"}}}},{{"digest":"{DIGEST}","size":1}}]}}"#
+        );
+        let platforms: Vec<_> = index_entries(index.as_bytes()).into_iter().map(|entry| entry.platform).collect();
+        let arm = EntryPlatform { os: "linux".into(), architecture: "arm".into(), variant: Some("v7".into()) };
+        assert_eq!(platforms, [Some(arm), None]);
+        let image = format!(
+            r#"{{"config":{{"digest":"{DIGEST}","size":1}},"layers":[{{"digest":"{DIGEST}","size":2,"urls":["http://x"]}},{{"digest":"{DIGEST}","size":3,"urls":[]}},{{"digest":"{DIGEST}","size":4,"data":"e30="}}]}}"#
+        );
+        assert!(index_entries(image.as_bytes()).is_empty());
+        assert_eq!(remote_blobs(image.as_bytes()).iter().map(|blob| blob.size).collect::<Vec<_>>(), [1, 3, 4]);
+    }
+
+    #[test]
+    fn signed_schema_1_manifests_are_recognised() {
+        for (text, expected) in [
+            (r#"{"schemaVersion":1,"fsLayers":[],"signatures":[{"protected":"e30"}]}"#, true),
+            (r#"{"schemaVersion":1,"fsLayers":[]}"#, false),
+            (r#"{"schemaVersion":2,"signatures":[]}"#, false),
+            ("no json", false),
+        ] {
+            assert_eq!(is_signed_schema_1(text.as_bytes()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn manifests_are_distinguished_from_configurations() {
+        for (text, expected) in [
+            (r#"{"schemaVersion":2,"config":{},"layers":[]}"#, true),
+            (r#" {"manifests":[],"schemaVersion":2}"#, true),
+            (r#"{"architecture":"amd64","config":{},"rootfs":{"type":"layers"}}"#, false),
+            (r#"{"schemaVersion":2,"reports":[]}"#, false),
+            (r#"[{"schemaVersion":2,"layers":[]}]"#, false),
+            ("", false),
+        ] {
+            assert_eq!(is_manifest(text.as_bytes()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn web_pages_and_errors_are_no_manifests() {
+        for text in ["{\"layers\":[]}", "{\"mediaType\":\"x/y\"}", " {\"schemaVersion\":1,\"fsLayers\":[]}\n"] {
+            assert!(is_document(text.as_bytes()), "{text}");
+        }
+        for text in [
+            "",
+            "{}",
+            "{\"errors\":[{\"code\":\"UNKNOWN\"}]}",
+            "<!doctype html>",
+            "[]",
+            "7",
+            "{",
+            "{}x",
+            "\u{1f}\u{8b}{}",
+        ] {
+            assert!(!is_document(text.as_bytes()), "{text}");
+        }
+    }
+
+    #[test]
+    fn long_lists_are_truncated_without_parsing_the_rest() {
+        let many =
+            format!(r#"{{"layers":[{}]}}"#, vec![format!(r#"{{"digest":"{DIGEST}","size":2}}"#); 5000].join(","));
+        assert_eq!(children(many.as_bytes()).len(), limits::DESCRIPTORS_PER_MANIFEST);
+        assert_eq!(remote_blobs(many.as_bytes()).len(), MANIFEST_DESCRIPTORS_MAX);
+        let deep = format!(r#"{{"layers":{}}}"#, "[".repeat(1_000_000));
+        assert!(children(deep.as_bytes()).is_empty());
+        let nothing = format!(r#"{{"layers":[0{}]}}"#, ",0".repeat(1_000_000));
+        assert!(children(nothing.as_bytes()).is_empty());
+    }
+
+    /// A child as JSON text, with the byte of its digest and its size, or `None` if it is invalid.
+    fn child() -> impl Strategy<Value = (String, Option<(u8, u64)>)> {
+        let valid =
+            (any::<u8>(), any::<u64>(), "(,\"annotations\":\\{\"digest\":\"x\"\\}|,\"size2\":-1)?", any::<bool>())
+                .prop_map(|(byte, size, more, swapped)| {
+                    let digest = format!(r#""digest":"{}""#, Digest::Sha256([byte; 32]));
+                    let size_text = format!(r#""size":{size}"#);
+                    let (one, other) = if swapped { (size_text, digest) } else { (digest, size_text) };
+                    (format!("{{{one} , {other}{more}}}"), Some((byte, size)))
+                });
+        let invalid = prop::sample::select(vec![
+            "null",
+            "7",
+            "{}",
+            "[]",
+            r#""sha256:00""#,
+            r#"{"digest":"md5:00","size":1}"#,
+            r#"{"size":1}"#,
+            r#"{"digest":"sha256:00","size":1}"#,
+            r#"{"digest":7,"size":1}"#,
+        ]);
+        prop_oneof![3 => valid, 1 => invalid.prop_map(|text| (text.to_owned(), None))]
+    }
+
+    proptest! {
+        /// Every valid child is found, whatever other elements and fields there are.
+        #[test]
+        fn every_valid_child_is_found(
+            config in prop::option::of(child()),
+            layers in prop::collection::vec(child(), 0..5),
+            manifests in prop::collection::vec(child(), 0..5),
+            other_fields in "(,\"later\":\\[\\{\\}\\]|,\"subject\":null|,\"blobs\":null)?",
+        ) {
+            let list = |children: &[(String, Option<(u8, u64)>)]| {
+                children.iter().map(|(text, _)| text.clone()).collect::<Vec<_>>().join(",")
+            };
+            let of_config = config.as_ref().map_or("null", |(text, _)| text);
+            let text = format!(
+                r#"{{"config":{of_config},"layers":[{}],"manifests":[{}]{other_fields}}}"#, list(&layers), list(&manifests),
+            );
+            let expected: Vec<(u8, u64)> =
+                manifests.into_iter().chain(config).chain(layers).filter_map(|(_, expected)| expected).collect();
+            let found: Vec<(u8, u64)> =
+                children(text.as_bytes()).iter().map(|child| (child.digest.hash()[0], child.size)).collect();
+            prop_assert_eq!(found, expected, "{}", text);
+        }
+
+        /// A damaged manifest is invalid, or has no more children than before.
+        #[test]
+        fn a_damaged_manifest_has_no_additional_children(layers in prop::collection::vec(child(), 1..5), at: prop::sample::Index, byte: u8) {
+            let text = format!(r#"{{"layers":[{}]}}"#, layers.iter().map(|(text, _)| text.clone()).collect::<Vec<_>>().join(","));
+            let mut bytes = text.into_bytes();
+            let at = at.index(bytes.len());
+            bytes[at] = byte;
+            prop_assert!(children(&bytes).len() <= layers.len());
+            media_type(&bytes);
+        }
+
+        #[test]
+        fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+            children(&bytes);
+            media_type(&bytes);
+        }
+    }
+}

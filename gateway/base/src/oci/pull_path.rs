@@ -1,0 +1,119 @@
+//! Parses the virtual registry and repository in the path of a pull. The scopes of tokens use the same format.
+//!
+//! | path | used by |
+//! |---|---|
+//! | `/v2/virtual_registries/container/7/<repository>/…` | image names that contain the prefix |
+//! | `/virtual_registries/container/7/v2/<repository>/…` | mirrors: engines append `/v2/` to the configured address |
+//! | `/v2/<repository>/…` | mirrors of the one registry that the gateway is configured with |
+
+use std::fmt;
+
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::image::name::RepositoryName;
+
+/// The path of virtual registries below `/v2/`.
+pub const PREFIX: &str = "virtual_registries/container/";
+
+/// The text is not a valid registry id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NoRegistryId;
+
+/// A repository in a virtual registry, or without one, in the registry that the gateway serves to mirrors.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RepositoryAddress {
+    pub registry: Option<RegistryId>,
+    pub repository: RepositoryName,
+}
+
+/// The path before `/v2/` and before the token endpoint: empty, or that of a virtual registry. Engines that use a
+/// virtual registry as a mirror see it as an API of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ApiBase(pub Option<RegistryId>);
+
+impl ApiBase {
+    /// Splits a path into its base and the rest.
+    pub fn split(path: &str) -> (Self, &str) {
+        let registry = path.strip_prefix('/').and_then(|path| path.strip_prefix(PREFIX)).and_then(|below| {
+            let (registry, rest) = below.split_at(below.find('/')?);
+            Some((registry_id(registry).ok()?, rest))
+        });
+        match registry {
+            Some((registry, rest)) => (Self(Some(registry)), rest),
+            None => (Self(None), path),
+        }
+    }
+}
+
+impl fmt::Display for ApiBase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.map_or(Ok(()), |registry| write!(f, "/{PREFIX}{registry}"))
+    }
+}
+
+/// Splits a path below `/v2/` into the virtual registry, if it names one, and the rest.
+pub fn split(path: &str) -> Result<(Option<RegistryId>, &str), NoRegistryId> {
+    let Some(below) = path.strip_prefix(PREFIX) else { return Ok((None, path)) };
+    let (registry, rest) = below.split_once('/').unwrap_or((below, ""));
+    Ok((Some(registry_id(registry)?), rest))
+}
+
+/// Accepts one spelling per registry: no sign and no leading zero.
+fn registry_id(text: &str) -> Result<RegistryId, NoRegistryId> {
+    let digits = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|_| digits).ok_or(NoRegistryId)
+}
+
+impl RepositoryAddress {
+    /// Parses a name such as `virtual_registries/container/7/library/alpine`.
+    pub fn parse(name: &str) -> Option<Self> {
+        let (registry, repository) = split(name).ok()?;
+        Some(Self { registry, repository: repository.parse().ok()? })
+    }
+}
+
+impl fmt::Display for RepositoryAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.registry {
+            Some(registry) => write!(f, "{PREFIX}{registry}/{}", self.repository),
+            None => fmt::Display::fmt(&self.repository, f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_base_of_a_path_is_split_off() {
+        let seven = ApiBase(Some(RegistryId(7)));
+        assert_eq!(ApiBase::split("/virtual_registries/container/7/v2/a/tags/list"), (seven, "/v2/a/tags/list"));
+        assert_eq!(ApiBase::split("/virtual_registries/container/7/jwt/auth"), (seven, "/jwt/auth"));
+        assert_eq!(seven.to_string(), "/virtual_registries/container/7");
+        for path in [
+            "/v2/virtual_registries/container/7/a/tags/list",
+            "/virtual_registries/container/07/v2/",
+            "/virtual_registries/container/7",
+            "/jwt/auth",
+            "",
+        ] {
+            assert_eq!(ApiBase::split(path), (ApiBase(None), path));
+        }
+        assert_eq!(ApiBase(None).to_string(), "");
+    }
+
+    #[test]
+    fn each_address_has_one_spelling() {
+        for name in ["virtual_registries/container/7/library/alpine", "library/alpine", "alpine"] {
+            assert_eq!(RepositoryAddress::parse(name).unwrap().to_string(), name);
+        }
+        for name in [
+            "virtual_registries/container/07/a",
+            "virtual_registries/container/+7/a",
+            "virtual_registries/container/7",
+            "A",
+        ] {
+            assert_eq!(RepositoryAddress::parse(name), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Single flight within one process: of several concurrent calls with the same key, one does the work and all get its
+//! result.
+//!
+//! The work runs in its own task, so a caller that is cancelled does not cancel it.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::future::Future;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::trace;
+
+use crate::headers::loop_detection::{self, PassedClusters};
+use crate::limits::concurrency::{ClientKey, Requester, Requesters};
+use crate::telemetry::steps;
+
+/// The work ended without a result: it panicked, or the runtime is shutting down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the task that produces the result was aborted")]
+pub struct Abandoned;
+
+/// The role of a caller in a single flight.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FlightRole {
+    /// The caller's own work was executed.
+    Led,
+    /// The caller waited for the work of another one.
+    Joined,
+}
+
+type FlightResult<V> = Shared<BoxFuture<'static, Result<V, Abandoned>>>;
+
+/// Requests that came on different ways through other clusters do not share work, because its result may be that the way is
+/// a loop.
+type FlightKey<K> = (K, Option<PassedClusters>);
+
+type Flights<K, V> = HashMap<FlightKey<K>, (FlightResult<V>, Requesters)>;
+
+/// Running work, by key.
+pub struct SingleFlight<K, V> {
+    running: Arc<Mutex<Flights<K, V>>>,
+}
+
+impl<K, V> Default for SingleFlight<K, V> {
+    fn default() -> Self {
+        Self { running: Arc::default() }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Poisoning is ignored: critical sections only insert or remove, so a panic leaves the map consistent.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Removes the key from the map on drop, even if the work panics.
+struct FlightGuard<K: Eq + Hash, V> {
+    key: FlightKey<K>,
+    running: Arc<Mutex<Flights<K, V>>>,
+}
+
+impl<K: Eq + Hash, V> Drop for FlightGuard<K, V> {
+    fn drop(&mut self) {
+        lock(&self.running).remove(&self.key);
+    }
+}
+
+impl<K, V> SingleFlight<K, V>
+where
+    K: Clone + Eq + Hash + Send + 'static,
+    V: Clone + Send + Sync + 'static,
+{
+    /// Waits for the running work of `key`, or starts `work`.
+    ///
+    /// # Errors
+    /// [`Abandoned`] if the work panicked.
+    pub async fn run<F>(&self, key: K, work: impl FnOnce() -> F) -> Result<(V, FlightRole), Abandoned>
+    where
+        F: Future<Output = V> + Send + 'static,
+    {
+        self.run_for(Requester::background(GroupId(0)), key, |_| work()).await
+    }
+
+    /// The same for work that waits in queues. All its callers take turns there, not only the first one.
+    ///
+    /// # Errors
+    /// [`Abandoned`] if the work panicked.
+    pub async fn run_for<F>(
+        &self,
+        requester: Requester,
+        key: K,
+        work: impl FnOnce(Requesters) -> F,
+    ) -> Result<(V, FlightRole), Abandoned>
+    where
+        F: Future<Output = V> + Send + 'static,
+    {
+        let (result, role) = match lock(&self.running).entry((key, loop_detection::passed_clusters())) {
+            Entry::Occupied(flight) => {
+                let (result, requesters) = flight.get();
+                requesters.add(&requester);
+                // Other flights are reads of the metadata and sign-ins, which are no steps.
+                if requester.client != ClientKey::Background {
+                    trace::step(steps::joined);
+                }
+                (result.clone(), FlightRole::Joined)
+            }
+            Entry::Vacant(entry) => {
+                let guard = FlightGuard { key: entry.key().clone(), running: Arc::clone(&self.running) };
+                let requesters = Requesters::new(requester);
+                // Boxed, because the `async` block would otherwise keep room for it twice. Thousands of requests may wait.
+                let work = Box::pin(trace::carried(loop_detection::carried(work(requesters.clone()))));
+                let task = tokio::spawn(async move {
+                    // Dropped when the result is complete. Later callers start new work and see what was recorded.
+                    let _guard = guard;
+                    work.await
+                });
+                let result = task.map(|result| result.map_err(|_| Abandoned)).boxed().shared();
+                (entry.insert((result, requesters)).0.clone(), FlightRole::Led)
+            }
+        };
+        result.await.map(|value| (value, role))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::sync::Notify;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn one_caller_works_and_all_get_the_result() {
+        let flights = Arc::new(SingleFlight::<u8, usize>::default());
+        let calls = Arc::new(AtomicUsize::new(0));
+        let proceed = Arc::new(Notify::new());
+        let mut waiting = Vec::new();
+        for _ in 0..10 {
+            let flights = Arc::clone(&flights);
+            let calls = Arc::clone(&calls);
+            let proceed = Arc::clone(&proceed);
+            waiting.push(tokio::spawn(async move {
+                let work = || async move {
+                    proceed.notified().await;
+                    calls.fetch_add(1, Ordering::SeqCst) + 1
+                };
+                flights.run(7, work).await
+            }));
+        }
+        tokio::task::yield_now().await;
+        proceed.notify_one();
+        let mut led = 0;
+        for task in waiting {
+            let (value, role) = task.await.unwrap().unwrap();
+            assert_eq!(value, 1);
+            led += usize::from(role == FlightRole::Led);
+        }
+        assert_eq!(led, 1);
+    }
+
+    #[tokio::test]
+    async fn requests_on_different_ways_share_no_result() {
+        let flights = SingleFlight::<u8, &str>::default();
+        let direct = flights.run(1, || async { "served" });
+        let forged = PassedClusters { names: "roadstead-00000000000000aa".parse().unwrap(), has_returned: false };
+        let forged = loop_detection::passed_through(forged, flights.run(1, || async { "a loop" }));
+        let (forged, direct) = tokio::join!(forged, direct);
+        assert_eq!((forged.unwrap().0, direct.unwrap().0), ("a loop", "served"));
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_caller_does_not_cancel_the_work() {
+        let flights = Arc::new(SingleFlight::<u8, u8>::default());
+        let started = Arc::new(Notify::new());
+        let proceed = Arc::new(Notify::new());
+        let leader = {
+            let flights = Arc::clone(&flights);
+            let started = Arc::clone(&started);
+            let proceed = Arc::clone(&proceed);
+            tokio::spawn(async move {
+                let work = || async move {
+                    started.notify_one();
+                    proceed.notified().await;
+                    5
+                };
+                flights.run(1, work).await
+            })
+        };
+        started.notified().await;
+        leader.abort();
+        let follower = flights.run(1, || async { 9 });
+        proceed.notify_one();
+        assert_eq!(follower.await, Ok((5, FlightRole::Joined)));
+    }
+
+    #[tokio::test]
+    async fn a_panic_blocks_no_other_call() {
+        let flights = SingleFlight::<u8, u8>::default();
+        let work = || async { panic!("expected by the test") };
+        assert_eq!(flights.run(1, work).await, Err(Abandoned));
+        assert_eq!(flights.run(1, || async { 3 }).await, Ok((3, FlightRole::Led)));
+    }
+}

@@ -1,0 +1,94 @@
+//! The sentences for the steps of a pull. A story of what has happened and an explanation of what would happen both consist of
+//! these. The sentence for a failure is with its error type.
+
+use std::fmt::Display;
+
+use roadstead_proto::records::story::{Cause, Step};
+
+const ASKED: &str = "is asked.";
+
+/// The client may pull from these upstreams.
+pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
+    let names: Vec<String> = upstreams.map(|name| format!("`{name}`")).collect();
+    Step::new(match &names[..] {
+        [] => "The pull is allowed, but no upstream may have this name.".to_owned(),
+        [only] => format!("The pull is allowed, from upstream {only}."),
+        _ => format!("The pull is allowed, from these upstreams in order: {}.", names.join(", ")),
+    })
+}
+
+/// A rule excludes one of several upstreams.
+pub fn excluded(denial: impl Display) -> Step {
+    Step::new(format!("An upstream is left out: {denial}."))
+}
+
+pub fn denied(denial: impl Display) -> Step {
+    Step::failure(Cause::Rule, format!("It is denied: {denial}."))
+}
+
+pub fn cached() -> Step {
+    Step::new("It is in the cache, and no upstream is asked.")
+}
+
+pub fn unconfirmed() -> Step {
+    Step::new("A copy is in the cache, but the upstreams have to confirm it.")
+}
+
+pub fn not_cached() -> Step {
+    Step::new("It is not in the cache.")
+}
+
+pub fn joined() -> Step {
+    Step::new("An earlier request already fetches it, and this one waits for the result.")
+}
+
+pub fn joined_download(upstream: &str) -> Step {
+    Step::new(format!("An earlier request already downloads it from upstream `{upstream}`, and passes the bytes on."))
+}
+
+pub fn follows() -> Step {
+    Step::new("Another gateway already downloads it, and passes the bytes on.")
+}
+
+pub fn asked(upstream: &str) -> Step {
+    Step::new(format!("Upstream `{upstream}` {ASKED}"))
+}
+
+/// Whether a request whose last step is this one waits for an upstream.
+pub fn is_asked(step: &Step) -> bool {
+    step.text.ends_with(ASKED)
+}
+
+pub fn not_confirmed_in_time() -> Step {
+    Step::failure(Cause::UpstreamTimeout, "The upstreams do not confirm the cached copy in time.")
+}
+
+pub fn answered(upstream: &str, status: impl Display) -> Step {
+    Step::new(format!("Upstream `{upstream}` answers with {status}."))
+}
+
+pub fn not_here(upstream: &str) -> Step {
+    Step::new(format!("Upstream `{upstream}` does not have it."))
+}
+
+/// Many registries also deny access to repositories that do not exist.
+pub fn no_access(upstream: &str) -> Step {
+    Step::new(format!("Upstream `{upstream}` denies access: it does not have it, or Roadstead may not read it there."))
+}
+
+pub fn not_stored(cause: impl Display) -> Step {
+    let text = "The gateway cannot store the download: its disk or its object store is full, or fails.";
+    Step::failure(Cause::Storage, text).with_detail(cause)
+}
+
+pub fn store_fails() -> Step {
+    Step::failure(
+        Cause::Storage,
+        "The gateway could not store its last download: its disk or its object store is full, or fails.",
+    )
+}
+
+pub fn unreadable(cause: impl Display) -> Step {
+    Step::failure(Cause::Storage, "The stored copy is missing, damaged or unreachable, and is fetched again.")
+        .with_detail(cause)
+}

@@ -1,0 +1,296 @@
+//! The bytes of a blob that a client reads: one or several ranges, from one source after another.
+//!
+//! A body continues from another source if a stored object cannot be read to its end: because it is damaged, because the store fails,
+//! or because it was deleted while this gateway had no contact to the metadata. It does the same if its source was released while the
+//! client read nothing, so that a client that stalls keeps neither a deleted object nor a temporary file, and if the registry no
+//! longer uses the upstream that the bytes came from.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes};
+use futures::StreamExt as _;
+use futures::stream::unfold;
+use roadstead_access::authorization::OngoingPermit;
+use roadstead_base::telemetry::steps;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits::CHUNK_BYTES;
+use roadstead_proto::trace;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::blob_source::{BlobBytes, BlobSource, BodyFailure};
+use super::blobs::Blobs;
+use super::error::FetchError;
+use super::in_flight::error::DownloadError;
+use crate::stored_objects::{ClientRead, Patience};
+
+/// Ranges that are at most this far apart are read together. The store loads whole chunks, and would load the same one for each.
+const GAP_MAX: u64 = CHUNK_BYTES;
+
+/// A body fails after this many unreadable objects: the stored one, its replacement, and that of a later download.
+const UNREADABLE_MAX: usize = 3;
+
+pub struct ClientBody {
+    blobs: Arc<Blobs>,
+    permit: OngoingPermit,
+    digest: Digest,
+    /// What is still to be sent.
+    ranges: VecDeque<Range<u64>>,
+    source: Arc<ReleasableSource>,
+    /// The upstream whose cache has the source.
+    upstream: UpstreamId,
+    /// The objects that could not be read to their end.
+    unreadable: Vec<ObjectKey>,
+}
+
+impl ClientBody {
+    /// Opens the bytes of `ranges`, one range after the other. Stored bytes are returned once the first of them have arrived. Also
+    /// returns the source of the first bytes, which is another one if `source` cannot be read.
+    pub async fn open(
+        blobs: &Arc<Blobs>,
+        permit: &OngoingPermit,
+        source: BlobSource,
+        ranges: Vec<Range<u64>>,
+    ) -> Result<(BlobSource, BlobBytes), FetchError> {
+        let digest = source.digest();
+        let upstream = source.upstream;
+        let ranges = VecDeque::from(ranges);
+        let blobs = Arc::clone(blobs);
+        let permit = permit.clone();
+        let releasable = Arc::new(ReleasableSource::new());
+        let mut body = Self { blobs, permit, digest, ranges, source: releasable, upstream, unreadable: Vec::new() };
+        let source = body.continue_from(Some(source), None).await?;
+        body.blobs.objects.add_client(Arc::downgrade(&body.source) as _);
+        Ok((source, unfold(body, |mut body| async move { body.next().await.map(|item| (item, body)) }).boxed()))
+    }
+
+    async fn next(&mut self) -> Option<Result<Bytes, BodyFailure>> {
+        loop {
+            while self.ranges.front()?.is_empty() {
+                self.ranges.pop_front();
+            }
+            let range = self.ranges.front()?;
+            let item = poll_fn(|context| self.source.poll_next(range, context)).await;
+            let Some(permit) = self.permit.current() else { return Some(Err(BodyFailure::AccessEnded)) };
+            let item = if permit.allows(self.upstream) {
+                item
+            } else {
+                self.source.take();
+                SourceItem::Elsewhere
+            };
+            let failure = match item {
+                SourceItem::Bytes(Some(Ok(piece))) => {
+                    self.ranges.front_mut()?.start += piece.len() as u64;
+                    return Some(Ok(piece));
+                }
+                SourceItem::Bytes(None) => return None,
+                SourceItem::Bytes(Some(Err(BodyFailure::Download(DownloadError::Upstream { fault, .. })))) => {
+                    // The failure names the upstream that started the download, which may be of another group.
+                    let own = permit.registry().upstream(self.upstream);
+                    let upstream = own.map(|view| view.upstream.settings.name.clone()).unwrap_or_default();
+                    Some(DownloadError::Upstream { upstream, fault }.into())
+                }
+                SourceItem::Bytes(Some(Err(failure))) => Some(failure),
+                SourceItem::Elsewhere => None,
+            };
+            if let Err(failure) = self.reopen(failure).await {
+                return Some(Err(failure));
+            }
+        }
+    }
+
+    /// Opens a source for the rest: the same one for the next range, or another one after a failure or a release.
+    async fn reopen(&mut self, failure: Option<BodyFailure>) -> Result<(), BodyFailure> {
+        let mut source = self.source.take();
+        let mut unreadable = None;
+        // A download that found the blob stored has no bytes for a client that already has its headers.
+        if let Some(failure) = &failure
+            && source.take_if(|source| source.is_stored_meanwhile()).is_none()
+        {
+            let Some(object) = source.take().and_then(|source| source.object()) else { return Err(failure.clone()) };
+            warn!(%object, error = %failure, "a stored object cannot be read to its end: another source has the rest");
+            trace::step(|| steps::unreadable(failure));
+            unreadable = Some(object);
+        }
+        let opened = self.continue_from(source, unreadable).await;
+        opened.map(drop).map_err(|_| failure.unwrap_or(BodyFailure::Download(DownloadError::Abandoned)))
+    }
+
+    /// Opens `source`, or finds one. This is the only place that looks for a blob again because its object is unreadable.
+    async fn continue_from(
+        &mut self,
+        mut source: Option<BlobSource>,
+        mut unreadable: Option<ObjectKey>,
+    ) -> Result<BlobSource, FetchError> {
+        loop {
+            self.unreadable.extend(unreadable);
+            if self.unreadable.len() >= UNREADABLE_MAX {
+                return Err(FetchError::Abandoned);
+            }
+            let found = match source.take() {
+                Some(source) => source,
+                None => {
+                    let permit = self.permit.current().ok_or(FetchError::Abandoned)?;
+                    let unreadable = if unreadable.is_some() { &self.unreadable[..] } else { &[] };
+                    // Boxed, because the search is large and nearly no body needs it.
+                    Box::pin(self.blobs.find(permit, &self.digest, unreadable)).await?
+                }
+            };
+            match OpenSource::open(&self.blobs, found.clone(), &self.ranges).await {
+                Ok(opened) => {
+                    self.upstream = found.upstream;
+                    self.source.set(opened);
+                    return Ok(found);
+                }
+                Err(object) => unreadable = Some(object),
+            }
+        }
+    }
+}
+
+/// A source, and the bytes that are being read from it.
+struct OpenSource {
+    source: BlobSource,
+    bytes: BlobBytes,
+    /// The offset of `piece`, which was read and not sent.
+    at: u64,
+    piece: Bytes,
+    end: u64,
+}
+
+impl OpenSource {
+    /// Opens the first of `ranges`, with those that follow it closely.
+    async fn open(blobs: &Blobs, source: BlobSource, ranges: &VecDeque<Range<u64>>) -> Result<Self, ObjectKey> {
+        let Range { start, end } = first_run(ranges);
+        let bytes = blobs.reader.read(source.clone(), start..end).await?;
+        Ok(Self { source, bytes, at: start, piece: Bytes::new(), end })
+    }
+
+    fn poll_next(&mut self, range: &Range<u64>, context: &mut Context<'_>) -> Poll<SourceItem> {
+        if !(self.at..self.end).contains(&range.start) {
+            return Poll::Ready(SourceItem::Elsewhere);
+        }
+        loop {
+            let gap = (range.start - self.at).min(self.piece.len() as u64);
+            self.piece.advance(gap as usize);
+            self.at += gap;
+            if !self.piece.is_empty() {
+                let length = (range.end - range.start).min(self.piece.len() as u64);
+                self.at += length;
+                return Poll::Ready(SourceItem::Bytes(Some(Ok(self.piece.split_to(length as usize)))));
+            }
+            match ready!(self.bytes.poll_next_unpin(context)) {
+                Some(Ok(piece)) => self.piece = piece,
+                end => return Poll::Ready(SourceItem::Bytes(end)),
+            }
+        }
+    }
+}
+
+/// The first range, extended to those that follow it closely.
+fn first_run(ranges: &VecDeque<Range<u64>>) -> Range<u64> {
+    let mut run = ranges.front().cloned().unwrap_or_default();
+    for next in ranges.iter().skip(1) {
+        if !(run.end..=run.end.saturating_add(GAP_MAX)).contains(&next.start) {
+            break;
+        }
+        run.end = next.end;
+    }
+    run
+}
+
+enum SourceItem {
+    /// The next bytes of the range, a failure, or the end of the blob.
+    Bytes(Option<Result<Bytes, BodyFailure>>),
+    /// The source was released, or opened for other ranges.
+    Elsewhere,
+}
+
+/// The source of a body, which can be released while the client reads nothing and its body is therefore not polled.
+struct ReleasableSource(Mutex<SourceUse>);
+
+struct SourceUse {
+    source: Option<OpenSource>,
+    read_at: Instant,
+    /// Whether the client waits for the source.
+    is_awaited: bool,
+    /// Bytes that the client has read since `counted_from`.
+    read_bytes: u64,
+    counted_from: Instant,
+}
+
+impl ReleasableSource {
+    fn new() -> Self {
+        let source = None;
+        let now = Instant::now();
+        Self(Mutex::new(SourceUse { source, read_at: now, is_awaited: false, read_bytes: 0, counted_from: now }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SourceUse> {
+        // Poisoning is ignored: a source that has panicked is not polled again.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn poll_next(&self, range: &Range<u64>, context: &mut Context<'_>) -> Poll<SourceItem> {
+        let mut current = self.lock();
+        let Some(source) = &mut current.source else { return Poll::Ready(SourceItem::Elsewhere) };
+        let polled = source.poll_next(range, context);
+        if let Poll::Ready(SourceItem::Bytes(Some(Ok(piece)))) = &polled {
+            current.read_bytes += piece.len() as u64;
+        }
+        current.read_at = Instant::now();
+        current.is_awaited = polled.is_pending();
+        polled
+    }
+
+    fn take(&self) -> Option<BlobSource> {
+        self.lock().source.take().map(|opened| opened.source)
+    }
+
+    fn set(&self, source: OpenSource) {
+        self.lock().source = Some(source);
+    }
+}
+
+impl ClientRead for ReleasableSource {
+    fn object(&self) -> Option<ObjectKey> {
+        self.lock().source.as_ref()?.source.kept_object()
+    }
+
+    fn release_beyond(&self, patience: Patience) {
+        let mut current = self.lock();
+        let is_slow = match patience {
+            Patience::Pause(duration) => current.read_at.elapsed() >= duration,
+            Patience::Speed(bytes_per_second) => {
+                let read = std::mem::take(&mut current.read_bytes);
+                let duration = current.counted_from.elapsed();
+                current.counted_from = Instant::now();
+                (read as f64) < duration.as_secs_f64() * bytes_per_second as f64
+            }
+        };
+        let is_released = is_slow && !current.is_awaited;
+        let released = current.source.take_if(|_| is_released);
+        // Dropped without the lock: that can take other locks.
+        drop(current);
+        drop(released);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn close_ranges_are_read_together() {
+        let run = |ranges: &[Range<u64>]| first_run(&ranges.iter().cloned().collect());
+        assert_eq!(run(&[5..6, 6..8, 8 + GAP_MAX..9 + GAP_MAX, 0..1]), 5..9 + GAP_MAX);
+        assert_eq!(run(&[5..6, 7 + GAP_MAX..8 + GAP_MAX]), 5..6);
+        assert_eq!(run(&[5..6, 2..3]), 5..6);
+    }
+}

@@ -1,0 +1,360 @@
+//! Downloads a blob from the upstream, or from another region, stores it at the same time, and then records it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use roadstead_base::config::Timeouts;
+use roadstead_base::http_exchange::ExchangeError;
+use roadstead_base::metrics::DownloadMetrics;
+use roadstead_base::telemetry::steps;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::cache::lease::FetchedContent;
+use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::{limits, trace};
+use roadstead_storage::blob::{BlobStore, PutBody};
+use roadstead_storage::error::StorageError;
+use roadstead_storage::temp_file::TempFile;
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::requests::blob_requests::BlobBody;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::acquire_lease::lease_key;
+use super::hand_over::{Interruption, LeaderChanges, stalled};
+use super::state::{Coordination, State};
+use crate::cluster::leases::{HeldLease, Session};
+use crate::fetch::content_access::ContentAccessChecker;
+use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::in_flight::retry_budget::RetryBudget;
+use crate::fetch::in_flight::upstream_body::UpstreamDownload;
+use crate::fetch::in_flight::verifying_writer::{VerifiedContent, VerifyingWriter};
+use crate::fetch::in_flight::{Download, DownloadState, ReadLimit, StorageResult};
+use crate::fetch::other_regions::Regions;
+use crate::fetch::record::{RecordTarget, Recorder};
+use crate::fetch::spool::SpoolError;
+use crate::metadata_cache::MetadataCache;
+use crate::stored_objects::{StoreReservation, StoredObjects};
+
+/// Downloads blobs and stores them. See the module documentation.
+pub struct Leader {
+    pub client: Arc<UpstreamClient>,
+    pub regions: Arc<Regions>,
+    pub metadata: Arc<MetadataCache>,
+    pub store: Arc<dyn BlobStore>,
+    pub recorder: Arc<Recorder>,
+    pub access: Arc<ContentAccessChecker>,
+    pub session: Arc<Session>,
+    pub objects: Arc<StoredObjects>,
+    pub timeouts: Timeouts,
+    pub metrics: DownloadMetrics,
+    /// Cancelled when the process drains.
+    pub draining: CancellationToken,
+}
+
+/// One turn of this gateway as the leader of a download.
+#[derive(Clone, Copy)]
+struct Turn<'a> {
+    download: &'a Download,
+    lease: Option<&'a HeldLease>,
+    changes: &'a LeaderChanges,
+}
+
+/// Where the bytes of a download are stored.
+struct Destination {
+    /// `None` for an uncoordinated download.
+    key: Option<ObjectKey>,
+    /// `None` if the store has no room.
+    reservation: Option<StoreReservation>,
+}
+
+impl Destination {
+    /// `None` if the bytes are only served.
+    fn object(&self) -> Option<ObjectKey> {
+        self.key.filter(|_| self.reservation.is_some())
+    }
+
+    /// Drops the reservation if the store has no room for this size.
+    fn resize(&mut self, size: Option<u64>) {
+        self.reservation.take_if(|reservation| size.is_some_and(|size| !reservation.resize(size)));
+    }
+}
+
+impl Leader {
+    /// Downloads the missing bytes, stores the blob and records it.
+    pub(super) async fn lead(
+        &self,
+        download: &Download,
+        coordination: Coordination,
+        changes: &mut LeaderChanges,
+        writer: &mut VerifyingWriter<'_>,
+    ) -> State {
+        // Reserve room in the store.
+        let reservation = self.objects.reserve(
+            download.target().requester.group,
+            download.target().size,
+            download.replaces().is_some(),
+        );
+        if reservation.is_none() && download.priority().is_prefetch() {
+            return State::failed(download, DownloadError::Spool(SpoolError::Unread));
+        }
+        if reservation.is_none() {
+            trace::step(|| steps::not_stored("the store or the group has reached its limit"));
+        }
+        let mut destination = Destination { key: coordination.object(download), reservation };
+        let _held = destination.object().map(|object| self.objects.hold(object));
+        let unrecorded = self.metrics.unrecorded();
+        let running = self.metrics.download_began();
+
+        // Download. All bytes may have come from another gateway, which did not store them.
+        let turn = Turn { download, lease: coordination.lease(), changes };
+        let downloaded =
+            if writer.is_verified() { Ok(false) } else { self.download(turn, writer, &mut destination).await };
+        let is_uploaded = match downloaded {
+            Ok(is_uploaded) => is_uploaded,
+            Err(interruption) => {
+                if let Some(outcome) = interruption.outcome() {
+                    running.ended(outcome);
+                }
+                if matches!(&interruption, Interruption::Failed(failure) if failure.is_damage())
+                    && download.copied().is_none()
+                {
+                    self.client.count_damage(&download.target().view, &download.target().requester);
+                }
+                drop(unrecorded);
+                return interruption.next_state(download, coordination, changes, writer.received_bytes()).await;
+            }
+        };
+
+        // Store what was not uploaded on the way.
+        let Some(content) = writer.take_verified() else { return State::failed(download, DownloadError::Abandoned) };
+        let object = content.temp_file.as_ref().map(|temp_file| *temp_file.key()).or(destination.object());
+        let size = content.size;
+        let is_stored = is_uploaded || self.store(download, object, content).await;
+        running.ended(if is_stored { "stored" } else { "not_stored" });
+
+        // Record the object in the metadata.
+        if let Some(object) = object.filter(|_| is_stored) {
+            self.record(download, coordination, object, size).await;
+            destination.reservation.into_iter().for_each(StoreReservation::stored);
+        }
+        State::Ended
+    }
+
+    /// Downloads the missing bytes, and uploads them from the spool at the same time. Returns whether the upload succeeded.
+    async fn download(
+        &self,
+        turn: Turn<'_>,
+        writer: &mut VerifyingWriter<'_>,
+        destination: &mut Destination,
+    ) -> Result<bool, Interruption> {
+        let download = turn.download;
+        let mut budget = RetryBudget::new(&self.timeouts);
+        let opened = tokio::select! {
+            opened = self.open(download, destination, writer, &mut budget) => opened.map_err(Interruption::Failed)?,
+            interruption = self.interrupted(turn, false) => return Err(interruption),
+        };
+        let body = match opened {
+            UpstreamAnswer::Here(body) => body,
+            UpstreamAnswer::NotHere(not_here) => return Err(Interruption::NotHere(not_here)),
+        };
+
+        // A body that is written to the store's temporary file needs no upload.
+        let upload = self.upload(download, destination.object().filter(|_| !writer.has_temp_file()));
+        let stop_upload = CancellationToken::new();
+        let growing = destination.reservation.as_mut().filter(|_| writer.size().or(download.target().size).is_none());
+        let receive = async {
+            tokio::select! {
+                received = self.receive(turn, body, writer, &mut budget, &stop_upload) => received,
+                never = reserve_received(download, growing, &stop_upload) => match never {},
+            }
+        };
+        let (received, is_uploaded) = tokio::join!(receive, stop_upload.run_until_cancelled(upload));
+        received.map(|()| is_uploaded == Some(true))
+    }
+
+    /// Reads the body to its end and verifies it, unless another gateway is to continue.
+    async fn receive(
+        &self,
+        turn: Turn<'_>,
+        body: BlobBody,
+        writer: &mut VerifyingWriter<'_>,
+        budget: &mut RetryBudget,
+        stop_upload: &CancellationToken,
+    ) -> Result<(), Interruption> {
+        let download = turn.download;
+        let upstream = self.upstream(download);
+        let received = tokio::select! {
+            received = upstream.run(writer, body, budget) => Ok(received),
+            interruption = self.interrupted(turn, true) => Err(interruption),
+        };
+        let verified = match received.inspect_err(|_| stop_upload.cancel())? {
+            Ok(()) => writer.finish().await,
+            Err(failure) => Err(failure),
+        };
+        // A failure also ends the upload, which reads from the download.
+        download.enter(
+            verified
+                .clone()
+                .map_or_else(DownloadState::Failed, |()| DownloadState::Verified { size: writer.received_bytes() }),
+        );
+        verified.map_err(Interruption::Failed)
+    }
+
+    /// Requests the missing bytes, and prepares the writer and the destination for the size that the upstream states.
+    async fn open(
+        &self,
+        download: &Download,
+        destination: &mut Destination,
+        writer: &mut VerifyingWriter<'_>,
+        budget: &mut RetryBudget,
+    ) -> Result<UpstreamAnswer<BlobBody>, DownloadError> {
+        let upstream = self.upstream(download);
+        if writer.is_open() {
+            destination.resize(writer.size());
+            let offset = writer.received_bytes();
+            info!(digest = %download.digest(), offset, "taking over a download");
+            return match self.open_copy(download, offset).await {
+                Some(body) => Ok(UpstreamAnswer::Here(body)),
+                None => upstream.take_over(offset, writer.size(), budget).await.map(UpstreamAnswer::Here),
+            };
+        }
+        let body = match self.open_copy(download, 0).await {
+            Some(body) => body,
+            None => match upstream.open().await? {
+                UpstreamAnswer::Here(body) => body,
+                not_here @ UpstreamAnswer::NotHere(_) => return Ok(not_here),
+            },
+        };
+        download.enter(DownloadState::Receiving { size: body.size });
+        destination.resize(body.size);
+        // A prefetch has no reader, and without a file in the store its bytes would not be kept.
+        let temp_file = self.create_temp_file(download, destination.object().as_ref(), body.size).await;
+        writer.open(body.size, temp_file.map_err(|_| DownloadError::Spool(SpoolError::Unread))?);
+        Ok(UpstreamAnswer::Here(body))
+    }
+
+    fn upstream<'a>(&'a self, download: &'a Download) -> UpstreamDownload<'a> {
+        UpstreamDownload { client: &self.client, metrics: &self.metrics, timeouts: self.timeouts, download }
+    }
+
+    /// Opens another region's copy for the missing bytes, if content access permits it. If the copy breaks off, the
+    /// upstream is asked for the rest.
+    async fn open_copy(&self, download: &Download, offset: u64) -> Option<BlobBody> {
+        if self.regions.is_empty() {
+            return None;
+        }
+        let target = download.target();
+        let views = std::slice::from_ref(&target.view);
+        let read = self.metadata.look_up_among(views, &target.repository, &target.digest, Consistency::Local);
+        let looked_up = read.await.ok()?;
+        let (_, access) = looked_up.elsewhere.with_access.into_iter().next()?;
+        if download.priority().required_size().is_some_and(|size| size != access.size) {
+            return None;
+        }
+        let copy = self.regions.open(&looked_up.elsewhere.copies, offset).await?;
+        debug!(digest = %download.digest(), object = %copy.location.key, offset, "copying from another region");
+        download.copies_under(access);
+        let body = copy.bytes.map(|item| item.map_err(|error| ExchangeError::Connection(error.to_string())));
+        Some(BlobBody { offset, size: Some(copy.location.size), body: body.boxed(), is_from_upstream: false })
+    }
+
+    /// Completes when another gateway is to continue the download. Before the body has begun, a stall is the only reason. A download
+    /// without a lease has no followers, and runs to its end.
+    async fn interrupted(&self, Turn { download, lease, changes }: Turn<'_>, has_body: bool) -> Interruption {
+        let Some(lease) = lease else { return std::future::pending().await };
+        let is_drained = async {
+            self.draining.cancelled().await;
+            download.followed().await;
+        };
+        tokio::select! {
+            () = stalled(download, &self.client, self.timeouts.takeover, changes) => Interruption::Stalled,
+            () = is_drained, if has_body => Interruption::HandedOver,
+            () = lease.lost(), if has_body => Interruption::LeaseLost,
+        }
+    }
+
+    /// The store's temporary file for a body that exceeds the memory of a spool. Without one, the body goes through the
+    /// spool folder.
+    ///
+    /// # Errors
+    /// If the store has no file for a prefetch.
+    async fn create_temp_file(
+        &self,
+        download: &Download,
+        object: Option<&ObjectKey>,
+        size: Option<u64>,
+    ) -> Result<Option<TempFile>, StorageError> {
+        let object = object.filter(|_| size.is_none_or(|size| size > limits::SPOOL_MEMORY_PER_DOWNLOAD));
+        let Some(object) = object else { return Ok(None) };
+        match self.store.create_temp_file(object).await {
+            Err(error) if download.priority().is_prefetch() => Err(error),
+            Err(error) => {
+                warn!(%object, %error, "the store has no file for a download: it is written to the spool folder");
+                trace::step(|| steps::not_stored(&error));
+                Ok(None)
+            }
+            temp_file => temp_file,
+        }
+    }
+
+    /// Turns the temporary file into the object, or uploads a body that was held in memory.
+    async fn store(&self, download: &Download, object: Option<ObjectKey>, content: VerifiedContent) -> bool {
+        match content.temp_file {
+            Some(temp_file) => self.recorder.commit(temp_file).await,
+            None => content.is_whole && self.upload(download, object).await,
+        }
+    }
+
+    async fn upload(&self, download: &Download, object: Option<ObjectKey>) -> bool {
+        let Some(object) = object else { return false };
+        let Some(reader) = download.spool().attach() else { return false };
+        reader.set_upload();
+        let size = download.size().or(download.target().size);
+        let bytes = download.stream(reader, 0..u64::MAX, ReadLimit::Parts(size));
+        let body = bytes.map(|item| item.map_err(DownloadError::into_body_error)).boxed();
+        self.recorder.upload(&object, PutBody::verified(body).with_size(size)).await
+    }
+
+    async fn record(&self, download: &Download, coordination: Coordination, object: ObjectKey, size: u64) {
+        let target = download.target();
+        let copied = download.copied();
+        let content = FetchedContent {
+            media_type: copied.map_or_else(MediaType::octet_stream, |access| access.media_type.clone()),
+            unreadable: download.replaces(),
+            copied: copied.is_some(),
+            is_prefetched: download.priority().is_prefetch(),
+            ..self.recorder.fetched(object, size, target.requester.group)
+        };
+        let began = download.began().unwrap_or_default();
+        let target = RecordTarget { entry: target.entry(), upstream_epoch: target.view.upstream.epoch, began };
+        let recorded = match coordination {
+            Coordination::Leased(lease) => self.recorder.record(lease, target, content, None).await,
+            Coordination::Deferred(_) => {
+                Some(self.recorder.record_later(lease_key(&self.session, download), target, content, None))
+            }
+            Coordination::Uncoordinated => None,
+        };
+        match recorded {
+            Some(content) => self.access.stored(download, content).await,
+            None => download.set_storage_result(StorageResult::NotStored),
+        }
+    }
+}
+
+/// Reserves room for a body of unknown size as it arrives. If there is none, the rest is neither uploaded nor written to a file.
+async fn reserve_received(
+    download: &Download,
+    reservation: Option<&mut StoreReservation>,
+    upload: &CancellationToken,
+) -> Infallible {
+    if let Some(reservation) = reservation {
+        download.until_received(|bytes| !reservation.resize(bytes)).await;
+        info!(digest = %download.digest(), "the store has no room for a download of unknown size: it is served and not stored");
+        upload.cancel();
+        download.spool().unback();
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,96 @@
+//! Decides where the bytes of a download come from: the upstream, the gateway that holds the lease, or the object store.
+//!
+//! Each download has one task, which belongs to no client. It moves through the states of `State`:
+//!
+//! ```text
+//!                ┌─ granted, or the metadata takes no writes ─► Lead ──────────┐
+//!   AcquireLease ┼─ another gateway holds it ─────────────────► Follow ────────┼─► Ended
+//!        ▲       └─ the blob is stored by now ────────────────► ReadFromStore ─┤
+//!        └─────────── handed over, lease or holder lost, object unreadable ────┘
+//! ```
+//!
+//! The lease is the only election. While none is granted, each gateway downloads for its own clients and records the result later.
+
+mod acquire_lease;
+mod follow;
+mod hand_over;
+mod lead;
+mod read_from_store;
+mod state;
+
+use tokio_util::sync::CancellationToken;
+
+pub use self::acquire_lease::LeaseAcquirer;
+pub use self::follow::Follower;
+use self::hand_over::LeaderChanges;
+pub use self::lead::Leader;
+use self::read_from_store::read_from_store;
+pub(super) use self::state::{Coordination, State};
+use super::content_access::ContentAccessChecker;
+use super::download_limits::DownloadLimits;
+use super::in_flight::Download;
+use super::in_flight::verifying_writer::VerifyingWriter;
+
+/// Runs the downloads of this gateway. See the module documentation.
+pub struct Coordinator {
+    acquirer: LeaseAcquirer,
+    leader: Leader,
+    follower: Follower,
+    pub(super) limits: DownloadLimits,
+}
+
+impl Coordinator {
+    pub fn new(acquirer: LeaseAcquirer, leader: Leader, follower: Follower) -> Self {
+        Self { acquirer, leader, follower, limits: DownloadLimits::new() }
+    }
+
+    /// Cancelled when the process prepares for its end.
+    pub(super) fn draining(&self) -> &CancellationToken {
+        &self.leader.draining
+    }
+
+    pub(super) fn access(&self) -> &ContentAccessChecker {
+        &self.leader.access
+    }
+
+    /// Runs a download from `state` to its end.
+    pub(super) async fn run(&self, download: &Download, mut state: State) {
+        let source = &download.target().view.source;
+        let mut slot = Some(self.limits.lead(download.requesters(), source).await);
+        let mut writer = VerifyingWriter::new(download, self.leader.timeouts.standstill);
+        let mut changes = LeaderChanges::default();
+        loop {
+            state = match state {
+                State::AcquireLease => {
+                    download.set_can_be_followed(None);
+                    self.acquirer.acquire(download, None, writer.is_open()).await
+                }
+                State::HolderLost(lost) => {
+                    download.set_can_be_followed(None);
+                    self.acquirer.acquire(download, Some(lost), writer.is_open()).await
+                }
+                State::Lead(coordination) => {
+                    if slot.is_none() {
+                        slot = Some(self.limits.lead(download.requesters(), source).await);
+                    }
+                    download.set_can_be_followed(Some(coordination.lease().is_some()));
+                    self.leader.lead(download, coordination, &mut changes, &mut writer).await
+                }
+                State::Follow { holder, lost_at } => {
+                    // A follower must not block downloads that this gateway leads: the gateway it follows may be
+                    // waiting for one of them.
+                    drop(slot.take());
+                    let _following = self.limits.follow(download.requesters(), source).await;
+                    // Otherwise two gateways could follow each other.
+                    download.set_can_be_followed(Some(false));
+                    self.follower.follow(download, &holder, lost_at, &mut changes, &mut writer).await
+                }
+                State::ReadFromStore(content) => {
+                    let Leader { store, access, .. } = &self.leader;
+                    read_from_store(&**store, access, download, *content, &mut writer).await
+                }
+                State::Ended => return,
+            };
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Reads the missing bytes of a download from object storage.
+
+use futures::StreamExt as _;
+use roadstead_proto::cache::entry::BlobLocation;
+use roadstead_storage::blob::BlobStore;
+use roadstead_storage::error::StorageError;
+use tracing::warn;
+
+use super::state::{Coordination, State};
+use crate::fetch::content_access::ContentAccessChecker;
+use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::in_flight::verifying_writer::VerifyingWriter;
+use crate::fetch::in_flight::{Download, DownloadState};
+use crate::metadata_cache::AccessibleContent;
+
+/// Ends a download whose blob turned out to be stored. The bytes that its readers lack are read from the object store.
+pub(super) async fn read_from_store(
+    store: &dyn BlobStore,
+    access: &ContentAccessChecker,
+    download: &Download,
+    content: AccessibleContent,
+    writer: &mut VerifyingWriter<'_>,
+) -> State {
+    if !writer.is_open() {
+        // The readers read the object themselves.
+        download.enter(DownloadState::AlreadyStored(Box::new(content)));
+        access.record_readers(download).await;
+        return State::Ended;
+    }
+    if !writer.is_verified() {
+        let Some(location) = content.location else { return State::failed(download, DownloadError::Abandoned) };
+        match read_rest(store, location, writer).await {
+            Ok(Ok(())) => download.enter(DownloadState::Verified { size: writer.received_bytes() }),
+            Ok(Err(failure)) => return State::failed(download, failure),
+            Err(error) => {
+                warn!(object = %location.key, %error, "an object that another gateway stored cannot be read: the rest is downloaded");
+                // The first unreadable object is replaced. A second one means that the store itself fails, so it is bypassed.
+                return match download.set_replaces(location.key.token) {
+                    None => State::AcquireLease,
+                    Some(_) => State::Lead(Coordination::Uncoordinated),
+                };
+            }
+        }
+    }
+    access.stored(download, content).await;
+    State::Ended
+}
+
+/// The outer error is that of the store. The inner error ends the download.
+async fn read_rest(
+    store: &dyn BlobStore,
+    location: BlobLocation,
+    writer: &mut VerifyingWriter<'_>,
+) -> Result<Result<(), DownloadError>, StorageError> {
+    let mut bytes = store.get(&location.key, location.size, writer.received_bytes()..location.size).await?;
+    while let Some(piece) = bytes.next().await {
+        if let Err(failure) = writer.write(piece?).await {
+            return Ok(Err(failure));
+        }
+    }
+    Ok(writer.finish().await)
+}

@@ -1,0 +1,137 @@
+//! Limits concurrent downloads. A client download waits only for a slot. A prefetch starts only while few downloads are
+//! running.
+
+use roadstead_base::limits::concurrency::{Requesters, SourceLimits, SourceSlot};
+use roadstead_proto::configuration::upstream::SourceId;
+use roadstead_proto::limits;
+use tokio::sync::watch;
+
+/// Maximum number of concurrent blob downloads. Further ones wait for a slot. Each uses about 1 MiB besides its
+/// spool, for bytes that are being read, hashed, written or sent to a slow client. Measured: 300 concurrent requests
+/// used 338 MiB, including spools. The start of a fleet needs some dozens of distinct layers.
+const DOWNLOADS_MAX: usize = 256;
+
+/// Limits concurrent downloads, which bounds memory however many blobs are requested at once.
+#[derive(Debug)]
+pub(super) struct DownloadLimits {
+    leads: SourceLimits,
+    /// Limits downloads that other gateways lead. Separate from those led here: two gateways that follow each other
+    /// with all their slots would deadlock.
+    follows: SourceLimits,
+    /// Number of downloads that hold a slot or wait for one.
+    running: watch::Sender<usize>,
+}
+
+/// Permission to download. Dropping it lets the next download start.
+pub(super) struct DownloadSlot {
+    // Declared first, so that the slot is released before the count drops.
+    _held: SourceSlot,
+    _running: RunningDownload,
+}
+
+/// Maximum number of concurrent downloads per group.
+const DOWNLOADS_OF_A_GROUP_MAX: usize = 160;
+
+/// Counts a download until dropped.
+struct RunningDownload(watch::Sender<usize>);
+
+impl RunningDownload {
+    fn begin(count: &watch::Sender<usize>) -> Self {
+        count.send_modify(|running| *running += 1);
+        Self(count.clone())
+    }
+}
+
+impl Drop for RunningDownload {
+    fn drop(&mut self) {
+        self.0.send_modify(|running| *running -= 1);
+    }
+}
+
+impl DownloadLimits {
+    pub(super) fn new() -> Self {
+        let leads = SourceLimits::new(DOWNLOADS_MAX, DOWNLOADS_OF_A_GROUP_MAX, limits::DOWNLOADS_OF_A_SOURCE_MAX);
+        // The other gateways may download from the same source with all their slots.
+        let follows = SourceLimits::new(DOWNLOADS_MAX, DOWNLOADS_MAX, DOWNLOADS_MAX);
+        Self { leads, follows, running: watch::Sender::new(0) }
+    }
+
+    /// Waits for the first slot that one of the clients gets to download from `source`. So a client or group whose
+    /// downloads stall does not delay a blob that others request too.
+    pub(super) async fn lead(&self, requesters: &Requesters, source: &SourceId) -> DownloadSlot {
+        self.take(&self.leads, requesters, source).await
+    }
+
+    /// The same for a download that another gateway leads.
+    pub(super) async fn follow(&self, requesters: &Requesters, source: &SourceId) -> DownloadSlot {
+        self.take(&self.follows, requesters, source).await
+    }
+
+    async fn take(&self, limits: &SourceLimits, requesters: &Requesters, source: &SourceId) -> DownloadSlot {
+        // Waiting downloads count too, so that no prefetch starts before them.
+        let running = RunningDownload::begin(&self.running);
+        let held = requesters.first(|requester| limits.take(requester, source)).await;
+        DownloadSlot { _held: held, _running: running }
+    }
+
+    /// Waits until few enough downloads are running for a prefetch to start.
+    pub(super) async fn quiet(&self) {
+        let mut running = self.running.subscribe();
+        // `self` holds the sender, so the wait ends only when there is room.
+        drop(running.wait_for(|running| *running < limits::PREFETCH_BUSY).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use roadstead_proto::configuration::registry::GroupId;
+    use roadstead_proto::configuration::upstream::{Base, CredentialId};
+
+    use super::*;
+    use roadstead_base::limits::concurrency::{ClientKey, Requester};
+
+    fn group(id: u64) -> Requesters {
+        Requesters::new(Requester::background(GroupId(id)))
+    }
+
+    fn source(number: u8) -> SourceId {
+        SourceId { base: Base::from_stored("https://one:443".to_owned()), credential: CredentialId([number; 16]) }
+    }
+
+    #[tokio::test]
+    async fn a_group_whose_downloads_stall_does_not_delay_a_blob_that_another_group_requests() {
+        let downloads = DownloadLimits::new();
+        let mut stalled = Vec::new();
+        for number in 0..DOWNLOADS_OF_A_GROUP_MAX {
+            let number = u8::try_from(number).unwrap();
+            let client = ClientKey::Address([10, 0, 0, number].into());
+            let requester = Requester { client, ..Requester::background(GroupId(1)) };
+            stalled.push(downloads.lead(&Requesters::new(requester), &source(number)).await);
+            tokio::task::yield_now().await;
+        }
+        let requesters = group(1);
+        let public = source(200);
+        let mut shared = Box::pin(downloads.lead(&requesters, &public));
+        assert!(shared.as_mut().now_or_never().is_none());
+        requesters.add(&Requester::background(GroupId(2)));
+        shared.await;
+    }
+
+    #[tokio::test]
+    async fn prefetches_start_while_few_downloads_are_running() {
+        let downloads = DownloadLimits::new();
+        let mut held = Vec::new();
+        for _ in 1..limits::PREFETCH_BUSY {
+            held.push(downloads.lead(&group(1), &source(1)).await);
+        }
+        assert_eq!(downloads.quiet().now_or_never(), Some(()));
+        held.push(downloads.lead(&group(1), &source(1)).await);
+        let quiet = downloads.quiet();
+        tokio::pin!(quiet);
+        assert_eq!(quiet.as_mut().now_or_never(), None);
+        held.pop();
+        quiet.await;
+    }
+}

@@ -1,0 +1,157 @@
+//! The states of a download, and how far each kind of reader may read.
+
+use roadstead_proto::cache::entry::BlobLocation;
+use roadstead_storage::parts::{BUCKET_PART_BYTES, part_at};
+use roadstead_upstream::error::UpstreamMiss;
+
+use super::error::DownloadError;
+use crate::fetch::hold_back_last_bytes::HELD_BACK_BYTES;
+use crate::metadata_cache::AccessibleContent;
+
+#[derive(Debug, Clone)]
+pub(crate) enum DownloadState {
+    /// No answer yet: the download is acquiring a lease or asking the upstream.
+    Pending,
+    /// Nothing to download: the blob is stored and content access is recorded.
+    AlreadyStored(Box<AccessibleContent>),
+    NotHere(UpstreamMiss),
+    /// Bytes are arriving.
+    Receiving {
+        /// Size of the whole blob, if the upstream states it.
+        size: Option<u64>,
+    },
+    /// All bytes have arrived and match the digest.
+    Verified {
+        size: u64,
+    },
+    Failed(DownloadError),
+}
+
+/// Whether the bytes were stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StorageResult {
+    Undecided,
+    /// Stored, and recorded or queued to be recorded.
+    Stored(BlobLocation),
+    NotStored,
+}
+
+/// How far a reader may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadLimit {
+    /// Up to the released bytes: for clients. Holds the size that the client was promised, if any.
+    Released(Option<u64>),
+    /// All received bytes: for other gateways.
+    Received,
+    /// Whole parts as they are complete: for storage, which commits only after verification. An upload keeps memory for each part,
+    /// and must not keep it while the upstream is slow. Holds the size that the upload was given.
+    Parts(Option<u64>),
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct DownloadProgress {
+    pub(super) state: DownloadState,
+    /// Bytes in the spool.
+    pub(super) received: u64,
+    /// Bytes that clients may read.
+    pub(super) released: u64,
+}
+
+impl DownloadState {
+    pub(super) fn size(&self) -> Option<u64> {
+        match self {
+            Self::Receiving { size } => *size,
+            Self::Verified { size } => Some(*size),
+            Self::AlreadyStored(content) => Some(content.access.size),
+            Self::Pending | Self::NotHere(_) | Self::Failed(_) => None,
+        }
+    }
+}
+
+impl DownloadProgress {
+    /// How much of a body can be uploaded before its end. A part is sent only when another byte has arrived.
+    pub(super) fn whole_parts(&self, size: Option<u64>) -> u64 {
+        match part_at(BUCKET_PART_BYTES, size, self.received.saturating_sub(1)).start {
+            0 => 0,
+            start => start + 1,
+        }
+    }
+
+    /// Bytes that may be released to a client that was promised a size (by a manifest, if the upstream states none).
+    /// Fails if the body has another size. The end is released only when the size is known.
+    pub(super) fn released_under(&self, promised: Option<u64>) -> Result<u64, DownloadError> {
+        let Some(before) = promised else { return Ok(self.released) };
+        match self.state {
+            DownloadState::Receiving { size: Some(now) } | DownloadState::Verified { size: now } if now != before => {
+                Err(DownloadError::SizeChanged { before, now })
+            }
+            DownloadState::Receiving { size: None } => Ok(self.released.min(before.saturating_sub(HELD_BACK_BYTES))),
+            _ => Ok(self.released),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::cache::entry::{ContentAccess, ContentKind};
+    use roadstead_proto::epoch::Epoch;
+    use roadstead_proto::image::media_type::MediaType;
+    use roadstead_proto::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn stored_content_has_a_size_to_compare_with() {
+        let access = ContentAccess {
+            size: 7,
+            media_type: MediaType::octet_stream(),
+            kind: ContentKind::Blob,
+            sha1: None,
+            created_at: Timestamp(0),
+            upstream_epoch: Epoch::default(),
+        };
+        let stored = DownloadState::AlreadyStored(Box::new(AccessibleContent { access, location: None }));
+        for (state, size) in
+            [(stored, Some(7)), (DownloadState::Pending, None), (DownloadState::Receiving { size: None }, None)]
+        {
+            assert_eq!(state.size(), size, "{state:?}");
+        }
+    }
+
+    #[test]
+    fn an_upload_begins_a_part_only_when_all_of_it_has_arrived() {
+        const MIB: u64 = 1 << 20;
+        for (size, received, expected) in [
+            (None, 8 * MIB, 0),
+            (None, 20 * MIB, 16 * MIB + 1),
+            (None, 8015 * MIB, 8000 * MIB + 1),
+            (Some(640_000 * MIB), 64 * MIB, 0),
+            (Some(640_000 * MIB), 100 * MIB, 64 * MIB + 1),
+        ] {
+            let progress = DownloadProgress { state: DownloadState::Receiving { size }, received, released: 0 };
+            assert_eq!(progress.whole_parts(size), expected, "{received} of {size:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_that_was_promised_a_size_gets_nothing_of_a_body_of_another_size() {
+        let released = |state, promised| {
+            let progress = DownloadProgress { state, received: 9_000_000, released: 8_000_000 };
+            progress.released_under(promised).ok()
+        };
+        let held_back = 1_000_000 - HELD_BACK_BYTES;
+        for (state, promised, expected) in [
+            (DownloadState::Receiving { size: Some(9_000_000) }, None, Some(8_000_000)),
+            (DownloadState::Receiving { size: Some(9_000_000) }, Some(9_000_000), Some(8_000_000)),
+            (DownloadState::Receiving { size: Some(9_000_000) }, Some(1_000), None),
+            (DownloadState::Verified { size: 9_000_000 }, Some(1_000), None),
+            (DownloadState::Verified { size: 9_000_000 }, Some(9_000_000), Some(8_000_000)),
+            // While the size is unknown, the promised end is held back until verification.
+            (DownloadState::Receiving { size: None }, Some(1_000_000), Some(held_back)),
+            (DownloadState::Receiving { size: None }, Some(1_000), Some(0)),
+            (DownloadState::Receiving { size: None }, None, Some(8_000_000)),
+        ] {
+            assert_eq!(released(state.clone(), promised), expected, "{state:?}, promised {promised:?}");
+        }
+    }
+}

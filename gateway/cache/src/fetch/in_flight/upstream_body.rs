@@ -1,0 +1,209 @@
+//! Reads a body from an upstream into a download, and resumes it when it breaks off.
+
+use futures::StreamExt as _;
+use futures::future::poll_immediate;
+use roadstead_base::config::Timeouts;
+use roadstead_base::metrics::DownloadMetrics;
+use roadstead_proto::{limits, trace};
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, transport_fault};
+use roadstead_upstream::requests::blob_requests::{self, BlobBody};
+use roadstead_upstream::requests::deadline::Deadline;
+
+use super::Download;
+use super::error::DownloadError;
+use super::retry_budget::RetryBudget;
+use super::verifying_writer::VerifyingWriter;
+use crate::fetch::blob_target::BlobTarget;
+
+pub(crate) struct UpstreamDownload<'a> {
+    pub(crate) client: &'a UpstreamClient,
+    pub(crate) metrics: &'a DownloadMetrics,
+    pub(crate) timeouts: Timeouts,
+    pub(crate) download: &'a Download,
+}
+
+/// Why a download could not be resumed.
+enum ResumeError {
+    /// Another attempt may succeed.
+    Fault(UpstreamFault),
+    /// Further attempts are useless.
+    Failed(DownloadError),
+}
+
+enum BodyEnd {
+    /// The body is complete.
+    End,
+    Broke(UpstreamFault),
+}
+
+impl UpstreamDownload<'_> {
+    fn upstream_failed(&self, fault: UpstreamFault) -> DownloadError {
+        DownloadError::Upstream { upstream: self.download.target().view.upstream.settings.name.clone(), fault }
+    }
+
+    fn deadline(&self) -> Deadline {
+        Deadline::of(self.download.requesters(), self.timeouts.answer)
+    }
+
+    /// Requests the whole blob.
+    pub(crate) async fn open(&self) -> Result<UpstreamAnswer<BlobBody>, DownloadError> {
+        // One deadline for both attempts, because clients are waiting for their headers.
+        let deadline = &self.deadline();
+        let answer = match self.request(0, deadline).await {
+            // After a dropped connection or an expired redirect target, one more attempt starts at the registry again.
+            Err(UpstreamFault::Connection(_) | UpstreamFault::RedirectTarget(_)) => self.request(0, deadline).await,
+            answer => answer,
+        };
+        let answer = answer.map_err(|fault| self.upstream_failed(fault))?;
+        if let UpstreamAnswer::Here(body) = &answer
+            && body.size.is_some_and(|size| size > limits::BLOB_MAX_BYTES)
+        {
+            return Err(DownloadError::TooLarge(limits::BLOB_MAX_BYTES));
+        }
+        if let (UpstreamAnswer::Here(body), Some(before)) = (&answer, self.download.priority().required_size())
+            && let Some(now) = body.size.filter(|now| *now != before)
+        {
+            return Err(DownloadError::SizeChanged { before, now });
+        }
+        Ok(answer)
+    }
+
+    async fn request(&self, offset: u64, deadline: &Deadline) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
+        let BlobTarget { view, repository, digest, .. } = self.download.target();
+        blob_requests::get(self.client, view, repository, digest, offset, deadline).await
+    }
+
+    /// Continues the download of another gateway: requests everything from `offset` on.
+    pub(crate) async fn take_over(
+        &self,
+        offset: u64,
+        size: Option<u64>,
+        budget: &mut RetryBudget,
+    ) -> Result<BlobBody, DownloadError> {
+        match self.continued(offset, size, budget).await {
+            Ok(body) => Ok(body),
+            Err(ResumeError::Failed(failure)) => Err(failure),
+            Err(ResumeError::Fault(fault)) => self.resume(fault, offset, size, budget).await,
+        }
+    }
+
+    /// Reads an opened body to its end, and resumes it when it breaks off. If this future is dropped, the writer keeps
+    /// the received bytes.
+    pub(crate) async fn run(
+        &self,
+        writer: &mut VerifyingWriter<'_>,
+        mut body: BlobBody,
+        budget: &mut RetryBudget,
+    ) -> Result<(), DownloadError> {
+        let began = (body.is_from_upstream && body.offset == 0).then(tokio::time::Instant::now);
+        loop {
+            match self.read(writer, body).await? {
+                BodyEnd::End => break,
+                BodyEnd::Broke(fault) => {
+                    trace::step(|| fault.step(&self.download.target().view.upstream.settings.name));
+                    writer.publish();
+                    body = self.resume(fault, writer.received_bytes(), writer.size(), budget).await?;
+                }
+            }
+        }
+        if let Some(began) = began {
+            self.client.metrics().downloaded(self.download.target().view.upstream.id, began.elapsed());
+        }
+        Ok(())
+    }
+
+    async fn read(&self, writer: &mut VerifyingWriter<'_>, mut body: BlobBody) -> Result<BodyEnd, DownloadError> {
+        let size = writer.size();
+        let stated = self.download.target().size;
+        // An upstream that ignores ranges sends these bytes again.
+        let mut skip = writer.received_bytes().saturating_sub(body.offset);
+        let most = size.or(stated).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES).min(limits::BLOB_MAX_BYTES);
+        loop {
+            let next = match poll_immediate(body.body.next()).await {
+                Some(next) => next,
+                None => {
+                    writer.publish();
+                    body.body.next().await
+                }
+            };
+            let mut piece = match next {
+                Some(Ok(piece)) => piece,
+                // All bytes have arrived. Only the end of the body was not signalled.
+                Some(Err(_)) if stated == Some(writer.received_bytes()) => return Ok(BodyEnd::End),
+                Some(Err(error)) => return Ok(BodyEnd::Broke(transport_fault(error))),
+                None => break,
+            };
+            if body.is_from_upstream {
+                self.client.metrics().received(self.download.target().view.upstream.id, piece.len() as u64);
+            }
+            let repeated = skip.min(piece.len() as u64);
+            skip -= repeated;
+            let piece = piece.split_off(usize::try_from(repeated).unwrap_or(usize::MAX).min(piece.len()));
+            if piece.is_empty() {
+                continue;
+            }
+            if writer.received_bytes() + piece.len() as u64 > most {
+                return Err(DownloadError::TooLarge(most));
+            }
+            writer.write(piece).await?;
+        }
+        if size.is_none_or(|size| writer.received_bytes() == size) {
+            Ok(BodyEnd::End)
+        } else {
+            Ok(BodyEnd::Broke(UpstreamFault::Connection("the body ended before its length".to_owned())))
+        }
+    }
+
+    /// Requests the rest of the body after a pause. Each request gets a fresh token and a fresh redirect.
+    async fn resume(
+        &self,
+        mut fault: UpstreamFault,
+        offset: u64,
+        size: Option<u64>,
+        budget: &mut RetryBudget,
+    ) -> Result<BlobBody, DownloadError> {
+        loop {
+            let Some(pause) = budget.spend(offset, fault.retry_after()) else {
+                return Err(self.upstream_failed(fault));
+            };
+            let cause = fault.detail();
+            tracing::info!(digest = %self.download.digest(), offset, cause, ?pause, "a download broke off and is resumed");
+            tokio::time::sleep(pause).await;
+            self.metrics.download_resumed(fault.exact_reason());
+            match self.continued(offset, size, budget).await {
+                Ok(body) => return Ok(body),
+                Err(ResumeError::Failed(failure)) => return Err(failure),
+                Err(ResumeError::Fault(again)) => fault = again,
+            }
+        }
+    }
+
+    /// Requests the rest of the body once.
+    async fn continued(
+        &self,
+        offset: u64,
+        size: Option<u64>,
+        budget: &mut RetryBudget,
+    ) -> Result<BlobBody, ResumeError> {
+        match self.request(offset, &self.deadline()).await {
+            Ok(UpstreamAnswer::Here(body)) => {
+                if body.offset < offset {
+                    budget.restarts();
+                }
+                if let (Some(before), Some(now)) = (size, body.size)
+                    && before != now
+                {
+                    return Err(ResumeError::Failed(DownloadError::SizeChanged { before, now }));
+                }
+                Ok(body)
+            }
+            Ok(UpstreamAnswer::NotHere(not_here)) => {
+                let fault =
+                    UpstreamFault::BadAnswer(format!("began to send the blob and now says {}", not_here.reason()));
+                Err(ResumeError::Failed(self.upstream_failed(fault)))
+            }
+            Err(fault) => Err(ResumeError::Fault(fault)),
+        }
+    }
+}

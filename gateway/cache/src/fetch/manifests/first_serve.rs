@@ -1,0 +1,24 @@
+//! Whether a manifest is served for the first time, which starts its prefetch.
+//!
+//! The first GET starts the prefetch, and not the fetch of the manifest: docker and containerd send a HEAD request first, and so do
+//! tools that only check whether a tag has moved.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Tracks whether content has been served since it was fetched. Clones share the state. HEAD requests do not count,
+/// because clients often send one first.
+#[derive(Debug, Clone)]
+pub struct FirstServe(Arc<AtomicBool>);
+
+impl FirstServe {
+    pub(super) fn new(is_new: bool) -> Self {
+        Self(Arc::new(AtomicBool::new(is_new)))
+    }
+
+    /// Marks the content as served. Returns whether this was the first time.
+    pub fn take(&self) -> bool {
+        // The value is nearly always false, and the load then avoids the write.
+        self.0.load(Ordering::Relaxed) && self.0.swap(false, Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,420 @@
+//! Manifests: small, opaque documents. They are fetched whole and cached in memory under a separate budget.
+
+mod first_serve;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::TryStreamExt as _;
+use roadstead_proto::cache::entry::{ContentAccess, ContentKind, EntryRef, ObjectKey};
+use roadstead_proto::cache::lease::{FetchedContent, LeaseKey, TagVerdict};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::epoch::{FencingToken, Revision};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::time::Timestamp;
+use roadstead_storage::blob::BlobStore;
+use sha1::Digest as _;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+pub use self::first_serve::FirstServe;
+use super::error::{FetchError, upstream_fault};
+use super::other_regions::Regions;
+use super::record::{RecordTarget, Recorder, UnstoredManifest};
+use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
+use crate::metadata_cache::{AccessibleContent, MetadataCache};
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::content_headers::ContentHeaders;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::oci::manifest;
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::health::by_source::Circuit;
+use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::requests::list_requests;
+use roadstead_upstream::requests::manifest_requests::{self, FetchedManifest, ManifestHead};
+
+/// A manifest, byte for byte as the upstream sent it.
+#[derive(Debug, Clone)]
+pub struct Manifest {
+    /// Computed from the bytes.
+    pub digest: Digest,
+    pub bytes: Bytes,
+    pub content_headers: ContentHeaders,
+    /// Whether a client has received the manifest since it was fetched from an upstream.
+    pub first_serve: FirstServe,
+    /// See `roadstead_base::oci::manifest::is_image`.
+    pub is_image: bool,
+    /// When its content access was first recorded.
+    pub created_at: Timestamp,
+}
+
+/// A manifest in memory. Holds only what depends on the digest, and nothing that depends on an upstream.
+#[derive(Debug, Clone)]
+struct CachedManifest {
+    bytes: Bytes,
+    content_headers: ContentHeaders,
+    first_serve: FirstServe,
+    is_image: bool,
+}
+
+/// Fetches, caches and stores the manifests of all registries.
+pub struct Manifests {
+    pub client: Arc<UpstreamClient>,
+    pub store: Arc<dyn BlobStore>,
+    pub regions: Arc<Regions>,
+    pub metadata: Arc<MetadataCache>,
+    pub session: Arc<Session>,
+    pub snapshots: Arc<Snapshots>,
+    pub recorder: Arc<Recorder>,
+    pub clock: Arc<dyn Clock>,
+    /// How long a request waits while another gateway asks the upstream for the same manifest.
+    pub takeover: Duration,
+    /// Callers check content access before they read it.
+    pub memory: ManifestMemory,
+}
+
+/// Bytes of memory that a cached manifest uses besides its content.
+const CACHE_OVERHEAD: u32 = 600;
+
+/// The manifests in memory, by digest.
+pub struct ManifestMemory(Cache<Digest, CachedManifest>);
+
+impl ManifestMemory {
+    pub fn new(bytes: u64) -> Self {
+        let weigh = |_: &Digest, manifest: &CachedManifest| {
+            u32::try_from(manifest.bytes.len()).unwrap_or(u32::MAX).saturating_add(CACHE_OVERHEAD)
+        };
+        Self(Cache::weighed(bytes, weigh))
+    }
+}
+
+impl Manifests {
+    /// A manifest that was cached from an upstream: from memory, the store or another region. `None` if there is none, or it
+    /// cannot be read. The caller then asks the upstream.
+    pub async fn cached(&self, permit: &Permit, view: &Arc<UpstreamView>, digest: &Digest) -> Option<Manifest> {
+        let metadata = &self.metadata;
+        let repository = permit.repository();
+        let content = match metadata.cached(view, repository, digest) {
+            Some(content) => Some(content),
+            None => metadata.look_up_at(view, repository, digest, Consistency::Local).await.ok()?,
+        };
+        match content {
+            Some(content) => self.load(view, repository, digest, &content).await,
+            None => self.copy(permit.group(), view, repository, digest).await,
+        }
+    }
+
+    /// Loads a manifest for which content access is recorded: from memory, else from object storage, where its digest
+    /// is verified.
+    pub async fn load(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        digest: &Digest,
+        known: &AccessibleContent,
+    ) -> Option<Manifest> {
+        if let Some(manifest) = self.in_memory(digest, known) {
+            return Some(manifest);
+        }
+        if known.access.kind != ContentKind::Manifest {
+            return None;
+        }
+        let bytes = self.load_stored(digest, known).await?;
+        self.metadata.insert_children(view, repository, &manifest::children(&bytes));
+        Some(self.keep(*digest, &known.access, bytes, false))
+    }
+
+    /// Like [`Manifests::load`], but from memory only.
+    pub fn in_memory(&self, digest: &Digest, known: &AccessibleContent) -> Option<Manifest> {
+        if known.access.kind != ContentKind::Manifest {
+            return None;
+        }
+        let CachedManifest { bytes, mut content_headers, first_serve, is_image } = self.memory.0.get(digest)?;
+        let media_type = known.access.media_type.as_str();
+        // Another upstream may state another media type for the same bytes.
+        if content_headers.media_type() != media_type {
+            content_headers = ContentHeaders::of(digest, media_type, Some(bytes.len() as u64));
+        }
+        Some(Manifest {
+            digest: *digest,
+            bytes,
+            content_headers,
+            first_serve,
+            is_image,
+            created_at: known.access.created_at,
+        })
+    }
+
+    fn keep(&self, digest: Digest, access: &ContentAccess, bytes: Bytes, is_new: bool) -> Manifest {
+        let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), Some(bytes.len() as u64));
+        let first_serve = FirstServe::new(is_new);
+        let is_image = roadstead_base::oci::manifest::is_image(&bytes);
+        self.memory.0.insert(
+            digest,
+            CachedManifest {
+                bytes: bytes.clone(),
+                content_headers: content_headers.clone(),
+                first_serve: first_serve.clone(),
+                is_image,
+            },
+        );
+        Manifest { digest, bytes, content_headers, first_serve, is_image, created_at: access.created_at }
+    }
+
+    async fn load_stored(&self, digest: &Digest, known: &AccessibleContent) -> Option<Bytes> {
+        let location = known.location.filter(|location| location.size <= limits::MANIFEST_MAX_BYTES)?;
+        if self.metadata.failures.is_silent(&location.key) {
+            return None;
+        }
+        let began = Instant::now();
+        let read = async {
+            let whole = self.store.get(&location.key, location.size, 0..location.size).await?;
+            let gather = |mut all: BytesMut, piece: Bytes| async move {
+                all.extend_from_slice(&piece);
+                Ok(all)
+            };
+            whole.try_fold(BytesMut::new(), gather).await
+        };
+        let error = match read.await {
+            Ok(bytes) if Digest::of(digest.algorithm(), &bytes) == *digest => return Some(bytes.freeze()),
+            Ok(_) => "the digest does not match".to_owned(),
+            // An outage says nothing about the object.
+            Err(error) if !error.is_loss() => {
+                warn!(object = %location.key, %error, "a recorded manifest cannot be read");
+                self.metadata.failures.read_failed(location.key, began.elapsed());
+                return None;
+            }
+            Err(error) => error.to_string(),
+        };
+        warn!(object = %location.key, error, "a recorded manifest is missing or damaged");
+        self.metadata.mark_unreadable(location.key);
+        None
+    }
+
+    /// Copies a manifest from another region, if content access is recorded and the manifest is not stored in this
+    /// region. It is then stored here in the background. `None` if there is no copy, or it does not arrive in time.
+    pub async fn copy(
+        &self,
+        group: GroupId,
+        view: &Arc<UpstreamView>,
+        repository: &RepositoryName,
+        digest: &Digest,
+    ) -> Option<Manifest> {
+        let metadata = &self.metadata;
+        if self.regions.is_empty() {
+            return None;
+        }
+        let generation = metadata.generation();
+        let views = std::slice::from_ref(view);
+        let looked_up = metadata.look_up_among(views, repository, digest, Consistency::Local).await.ok()?;
+        let (_, access) = looked_up.elsewhere.with_access.into_iter().next()?;
+        if access.kind != ContentKind::Manifest || access.size > limits::MANIFEST_MAX_BYTES {
+            return None;
+        }
+        let bytes = self.regions.read(&looked_up.elsewhere.copies).await?;
+        if Digest::of(digest.algorithm(), &bytes) != *digest {
+            warn!(%digest, "another region's copy of a manifest is damaged");
+            return None;
+        }
+        let children = manifest::children(&bytes);
+        metadata.insert_children(view, repository, &children);
+        let content = AccessibleContent { access: access.clone(), location: None };
+        metadata.insert_if_current(generation, view, repository, digest, content);
+        let manifest = self.keep(*digest, &access, bytes.clone(), false);
+        // The lease of the copy provides the token and the revision.
+        let entry = entry_of(view, repository, Reference::Digest(*digest));
+        let target = RecordTarget { entry, upstream_epoch: view.upstream.epoch, began: Revision(0) };
+        let content = FetchedContent {
+            media_type: access.media_type,
+            kind: access.kind,
+            sha1: access.sha1,
+            children,
+            copied: true,
+            ..self.recorder.fetched(ObjectKey { digest: *digest, token: FencingToken(0) }, access.size, group)
+        };
+        self.recorder.store_copy((Arc::clone(view), generation), target, content, bytes);
+        Some(manifest)
+    }
+
+    /// Waits until no other gateway asks an upstream for a reference, but only for a limited time: that gateway may have lost the
+    /// upstream or the store. Fails at once if its circuit breaker is open.
+    pub async fn request<'a>(
+        &'a self,
+        permit: &Permit,
+        view: &'a Arc<UpstreamView>,
+        reference: Reference,
+        deadline: &'a Deadline,
+    ) -> Result<ManifestRequest<'a>, FetchError> {
+        if let Some(fault) = self.client.open_fault(view, Circuit::Manifests, &deadline.initiator()) {
+            return Err(upstream_fault(view, fault));
+        }
+        let entry = entry_of(view, permit.repository(), reference);
+        let key = LeaseKey::Manifest(entry.clone());
+        let mut lease = None;
+        let mut stored = None;
+        let mut unreadable = None;
+        let until = Instant::now() + self.takeover;
+        while lease.is_none() && stored.is_none() && !self.session.is_unavailable() {
+            match self.session.acquire(key.clone(), entry.clone(), view.upstream.epoch, unreadable).await {
+                Ok(LeaseResponse::Held(held)) => lease = Some(held),
+                Ok(LeaseResponse::Stored(found)) => {
+                    let object = found.0.key;
+                    let content = AccessibleContent { access: found.1, location: Some(found.0) };
+                    self.metadata.insert(view, &entry.repository, &object.digest, content.clone());
+                    if !self.metadata.is_unreadable(&object) {
+                        stored = self.load(view, &entry.repository, &object.digest, &content).await;
+                    }
+                    // If it was not loaded, the next lease is for its replacement.
+                    if unreadable.replace(object.token).is_some() {
+                        break;
+                    }
+                }
+                Ok(LeaseResponse::HeldElsewhere(_)) if deadline.remaining().is_zero() => {
+                    return Err(FetchError::Elsewhere);
+                }
+                Ok(LeaseResponse::HeldElsewhere(holder)) => {
+                    let wait = until.saturating_duration_since(Instant::now()).min(deadline.remaining());
+                    if !self.session.ended(&key, &holder, wait).await && Instant::now() >= until {
+                        info!(repository = %entry.repository, holder = holder.address, "another gateway takes too long for a manifest: asking the upstream too");
+                        break;
+                    }
+                }
+                Err(error) => {
+                    warn!(%error, "no lease: asking the upstream, and recording later");
+                    break;
+                }
+            }
+        }
+        Ok(ManifestRequest {
+            manifests: self,
+            group: permit.group(),
+            view,
+            entry,
+            deadline,
+            lease,
+            stored,
+            is_probe: false,
+        })
+    }
+}
+
+/// The turn of this gateway to ask an upstream for one reference. It ends when the answer is recorded, or when this is dropped.
+pub struct ManifestRequest<'a> {
+    manifests: &'a Manifests,
+    group: GroupId,
+    view: &'a Arc<UpstreamView>,
+    entry: EntryRef,
+    deadline: &'a Deadline,
+    /// `None` if the metadata is unavailable, or the holder takes too long. The answer is then recorded later.
+    lease: Option<HeldLease>,
+    /// The manifest of a digest, if another gateway has stored it meanwhile.
+    stored: Option<Manifest>,
+    /// No client has asked for the manifest, so a fault does not count against the upstream.
+    pub(crate) is_probe: bool,
+}
+
+impl ManifestRequest<'_> {
+    /// Whether other gateways wait for this request, and have recorded the answers to theirs.
+    pub(crate) fn is_coordinated(&self) -> bool {
+        self.lease.is_some()
+    }
+
+    /// Whether the quota of the group allows a new entry.
+    pub(crate) fn may_add_entry(&self) -> bool {
+        !self.manifests.recorder.is_full_for(self.group)
+    }
+
+    pub async fn head(&self) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
+        let Self { manifests, view, entry, deadline, .. } = self;
+        // A list has no HEAD. Its digest shows whether the stored copy is still right.
+        if entry.reference.tag().is_some_and(Tag::is_referrers) {
+            return Ok(self.fetch(true).await?.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
+        }
+        let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);
+        answer.await.map_err(|fault| upstream_fault(view, fault))
+    }
+
+    async fn fetch(&self, has_copy: bool) -> Result<UpstreamAnswer<FetchedManifest>, FetchError> {
+        let Self { manifests, view, entry: EntryRef { repository, reference, .. }, deadline, .. } = self;
+        let answer = match reference.tag().filter(|tag| tag.is_referrers()).and_then(Tag::subject) {
+            Some(subject) => {
+                Box::pin(list_requests::referrers(&manifests.client, view, repository, &subject, has_copy, deadline))
+                    .await
+            }
+            None => {
+                manifest_requests::get(&manifests.client, view, repository, reference, self.is_probe, deadline).await
+            }
+        };
+        answer.map_err(|fault| upstream_fault(view, fault))
+    }
+
+    /// Records an answer for a tag that came without a new manifest.
+    pub fn record(&mut self, verdict: TagVerdict) {
+        let target = self.target();
+        self.manifests.recorder.confirm_tag(self.lease.take(), target, verdict);
+    }
+
+    fn target(&self) -> RecordTarget {
+        let began = match &self.lease {
+            Some(lease) => Revision(lease.token.0),
+            None => self.manifests.snapshots.applied_revision(),
+        };
+        RecordTarget { entry: self.entry.clone(), upstream_epoch: self.view.upstream.epoch, began }
+    }
+
+    /// Gets the manifest, which is usable at once. It is stored and recorded in the background, with the `verdict` for its tag.
+    /// `supersedes` is set if the tag has moved, so that other gateways serve its previous image until the record is written.
+    pub async fn get(
+        &mut self,
+        verdict: impl FnOnce(&FetchedManifest) -> Option<TagVerdict>,
+        supersedes: bool,
+    ) -> Result<UpstreamAnswer<Manifest>, FetchError> {
+        if let Some(stored) = self.stored.take() {
+            return Ok(UpstreamAnswer::Here(stored));
+        }
+        let Self { manifests, group, view, ref entry, .. } = *self;
+        let Manifests { metadata, recorder, clock, .. } = manifests;
+        let generation = metadata.generation();
+        let fetched = match self.fetch(false).await? {
+            UpstreamAnswer::Here(fetched) => fetched,
+            UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+        };
+        // The time of the answer, not of the later recording.
+        let tag = verdict(&fetched).map(|verdict| (verdict, clock.monotonic()));
+        let target = self.target();
+        let token = self.lease.as_ref().map_or_else(|| manifests.session.provisional_token(), |lease| lease.token);
+        let content = FetchedContent {
+            media_type: fetched.media_type.clone(),
+            kind: ContentKind::Manifest,
+            sha1: Some(sha1::Sha1::digest(&fetched.bytes).into()),
+            children: manifest::children(&fetched.bytes),
+            unreadable: metadata.recorded_object(view, &entry.repository, &fetched.digest).map(|object| object.token),
+            ..recorder.fetched(ObjectKey { digest: fetched.digest, token }, fetched.bytes.len() as u64, group)
+        };
+        let repository = &entry.repository;
+        let accessible = AccessibleContent { access: recorder.access(&target, &content), location: None };
+        let manifest = manifests.keep(fetched.digest, &accessible.access, fetched.bytes.clone(), true);
+        metadata.insert_children(view, repository, &content.children);
+        metadata.insert_if_current(generation, view, repository, &fetched.digest, accessible);
+        recorder.store_manifest(
+            (Arc::clone(view), generation),
+            self.lease.take(),
+            UnstoredManifest { target, content, bytes: fetched.bytes, tag },
+            supersedes,
+        );
+        Ok(UpstreamAnswer::Here(manifest))
+    }
+}
+
+/// The cache entry of a reference at an upstream.
+pub(crate) fn entry_of(view: &UpstreamView, repository: &RepositoryName, reference: Reference) -> EntryRef {
+    EntryRef { upstream: view.upstream.id, repository: repository.clone(), reference }
+}

@@ -1,0 +1,143 @@
+//! When the next upstream of a registry is asked.
+//!
+//! This rule keeps images apart that have the same name at several upstreams, so it is here alone. Which upstreams may have a
+//! name at all is decided before, in `roadstead_access::authorization`.
+
+use std::sync::Arc;
+
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_proto::configuration::upstream::OnError;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::trace;
+use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
+use tracing::warn;
+
+use super::error::FetchError;
+
+/// What the requested content is named by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NamedBy {
+    /// Each upstream may have other content under this name.
+    Tag,
+    /// All upstreams that have it have the same bytes.
+    Digest,
+}
+
+/// Asks upstreams one after the other, until one has the content. `ask` also gets the position of the upstream, from 0.
+///
+/// After "not here" the next one is asked. After a fault only if it must have the same content: because a digest names it, or
+/// because the operator says so (`on_error = "next"`). After a refusal none is asked, because the next one might serve what
+/// this one forbids.
+pub(crate) async fn ask_in_order<'a, T, F>(
+    named_by: NamedBy,
+    upstreams: &'a [Arc<UpstreamView>],
+    mut ask: impl FnMut(usize, &'a Arc<UpstreamView>) -> F,
+) -> Result<T, FetchError>
+where
+    F: Future<Output = Result<UpstreamAnswer<T>, FetchError>>,
+{
+    let mut skipped = None;
+    for (position, view) in upstreams.iter().enumerate() {
+        match ask(position, view).await {
+            Ok(UpstreamAnswer::Here(found)) => return Ok(found),
+            Ok(UpstreamAnswer::NotHere(miss)) => trace::step(|| miss.step(&view.upstream.settings.name)),
+            Err(error) if error.is_fault() && (named_by == NamedBy::Digest || may_be_skipped(view)) => {
+                skipped.get_or_insert(error);
+            }
+            // The skipped fault may be the reason why the content was not found.
+            Err(error @ FetchError::Withdrawn { .. }) => return Err(skipped.unwrap_or(error)),
+            Err(error) => return Err(error),
+        }
+    }
+    Err(skipped.unwrap_or(FetchError::NotFound))
+}
+
+/// Whether the upstreams after this one have the same images under the same tags.
+pub(crate) fn may_be_skipped(view: &UpstreamView) -> bool {
+    view.upstream.settings.on_error == OnError::Next
+}
+
+/// The answer of an upstream that does not have a name now. If it has delivered the name before, or that is unknown, the lookup
+/// ends: another image could take over the name.
+pub(crate) async fn unless_fetched_before<T>(
+    upstreams: &[Arc<UpstreamView>],
+    position: usize,
+    miss: UpstreamMiss,
+    was_fetched: impl Future<Output = Result<bool, MetaError>>,
+) -> Result<UpstreamAnswer<T>, FetchError> {
+    let [view, _, ..] = &upstreams[position..] else { return Ok(UpstreamAnswer::NotHere(miss)) };
+    let upstream = view.upstream.settings.name.clone();
+    match was_fetched.await {
+        Ok(false) => Ok(UpstreamAnswer::NotHere(miss)),
+        Ok(true) => Err(FetchError::Withdrawn { upstream }),
+        Err(error) => {
+            warn!(%error, upstream, "cannot check whether an upstream has delivered a name; the next ones are not asked");
+            Err(FetchError::Unconfirmed { upstream })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+    use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
+    use roadstead_proto::epoch::Epoch;
+    use roadstead_proto::time::Timestamp;
+
+    use super::*;
+    use roadstead_base::metadata::snapshot::UpstreamCredentials;
+    use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
+
+    fn view(on_error: OnError) -> UpstreamView {
+        let upstream = Upstream {
+            id: UpstreamId(1),
+            group: GroupId(1),
+            settings: UpstreamSettings { on_error, ..UpstreamSettings::new("a", "https://a.example".parse().unwrap()) },
+            epoch: Epoch(1),
+            created_at: Timestamp(0),
+            updated_at: Timestamp(0),
+        };
+        UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous)
+    }
+
+    #[test]
+    fn another_upstream_is_asked_only_if_it_cannot_have_another_image() {
+        let upstream = |fault| FetchError::Upstream { upstream: "a".to_owned(), fault };
+        let fault = || upstream(UpstreamFault::Connection("refused".to_owned()));
+        let own = || upstream(UpstreamFault::QueueFull);
+        let refusal = || {
+            let status = http::StatusCode::FORBIDDEN;
+            let code = "BLOCKED".to_owned();
+            upstream(UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message: String::new() })))
+        };
+        let withdrawn = || FetchError::Withdrawn { upstream: "a".to_owned() };
+        let look_up = |named_by, on_error, answers: [Result<UpstreamAnswer<&'static str>, FetchError>; 2]| {
+            let upstreams = [on_error, OnError::Stop].map(|on_error| Arc::new(view(on_error)));
+            let lookup =
+                ask_in_order(named_by, &upstreams, |position, _| std::future::ready(answers[position].clone()));
+            futures::FutureExt::now_or_never(lookup).unwrap()
+        };
+        let asks_next = |named_by, on_error, answer| {
+            matches!(look_up(named_by, on_error, [answer, Ok(UpstreamAnswer::Here("second"))]), Ok("second"))
+        };
+        for (answer, by_tag, by_tag_with_next, by_digest) in [
+            (Ok(UpstreamAnswer::Here("first")), false, false, false),
+            (Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)), true, true, true),
+            (Err(fault()), false, true, true),
+            (Err(refusal()), false, false, false),
+            (Err(own()), false, false, false),
+            (Err(withdrawn()), false, false, false),
+        ] {
+            let asked =
+                [(NamedBy::Tag, OnError::Stop), (NamedBy::Tag, OnError::Next), (NamedBy::Digest, OnError::Stop)]
+                    .map(|(named_by, on_error)| asks_next(named_by, on_error, answer.clone()));
+            assert_eq!(asked, [by_tag, by_tag_with_next, by_digest], "{answer:?}");
+        }
+        let missing = look_up(
+            NamedBy::Digest,
+            OnError::Stop,
+            [Err(fault()), Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))],
+        );
+        assert!(matches!(missing, Err(FetchError::Upstream { .. })), "the content may be where the fault was");
+    }
+}

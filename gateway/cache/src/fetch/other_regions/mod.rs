@@ -1,0 +1,207 @@
+//! Reads copies from other regions' buckets before any upstream is asked, if content access is recorded.
+//!
+//! ```text
+//!   lead ──► copies of the digest, by region ──► the first that opens ──► the download, as if the upstream had sent it
+//!                    │                                                       │ breaks off
+//!                    └ none, or not in time ─► the upstream ◄────────────────┘ for the rest
+//! ```
+//!
+//! A region that does not answer delays one reader by [`REGION_TIMEOUT`] and is then skipped for [`REGION_AWAY`], so
+//! that each region works without the others. A copy is checked by the other region's checksums while it is read, and
+//! by the digest of the download at the end.
+//!
+//! A copy is treated like the body of an upstream: lease, spool, hash and resumption are the same. Only its location is recorded,
+//! and no content access, because the upstream has not been asked.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::metrics::RegionMetrics;
+use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::limits;
+use roadstead_storage::blob::{BlobStore, BlobStream};
+use roadstead_storage::error::StorageError;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+/// How long another region's copy may take to start. As long as a request that holds a stale copy waits for an
+/// upstream, and a fraction of the time that clients wait for headers.
+const REGION_TIMEOUT: Duration = limits::UPSTREAM_STALE_DEADLINE;
+/// Silence in the middle of a copy after which the upstream is asked for the rest.
+const REGION_SILENCE: Duration = Duration::from_secs(10);
+/// How long a region is skipped after it did not answer. One pull in ten seconds tries it again, and the others do not
+/// wait.
+const REGION_AWAY: Duration = Duration::from_secs(10);
+
+/// The blob stores of the other regions.
+pub struct Regions {
+    others: BTreeMap<RegionId, Arc<OtherRegion>>,
+    /// Copies found missing or damaged. The gateways of their region replace them under another key.
+    unreadable: Cache<ObjectKey, ()>,
+    times: RegionTimeouts,
+    metrics: RegionMetrics,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct RegionTimeouts {
+    /// Until a copy starts.
+    timeout: Duration,
+    /// Between two pieces of a copy.
+    silence: Duration,
+    /// Until a region that did not answer is asked again.
+    away: Duration,
+}
+
+impl Default for RegionTimeouts {
+    fn default() -> Self {
+        Self { timeout: REGION_TIMEOUT, silence: REGION_SILENCE, away: REGION_AWAY }
+    }
+}
+
+#[derive(Debug)]
+struct OtherRegion {
+    region: RegionId,
+    store: Arc<dyn BlobStore>,
+    away_until: Mutex<Option<Instant>>,
+}
+
+pub(super) struct RegionCopy {
+    pub(super) location: BlobLocation,
+    /// The bytes from the requested offset on.
+    pub(super) bytes: BoxStream<'static, Result<Bytes, CopyError>>,
+}
+
+/// Why a copy could not be opened or read to its end.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CopyError {
+    #[error("the copy in region {region}: {source}")]
+    Store { region: RegionId, source: StorageError },
+    /// No bytes arrived in time.
+    #[error("the copy in region {0} stands still")]
+    Silent(RegionId),
+}
+
+impl OtherRegion {
+    fn is_unavailable(&self, now: Instant) -> bool {
+        self.away_until.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|until| now < until)
+    }
+
+    fn leave_alone(&self, until: Instant) {
+        *self.away_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
+    }
+}
+
+impl Regions {
+    /// `stores` holds the blob stores of all regions except this one.
+    pub fn new(stores: HashMap<RegionId, Arc<dyn BlobStore>>, metrics: RegionMetrics) -> Self {
+        stores.keys().for_each(|region| metrics.add_region(region));
+        let other = |(region, store): (RegionId, _)| {
+            (region.clone(), Arc::new(OtherRegion { region, store, away_until: Mutex::default() }))
+        };
+        let unreadable = Cache::new(limits::TOKENS_IN_MEMORY);
+        Self { others: stores.into_iter().map(other).collect(), unreadable, times: RegionTimeouts::default(), metrics }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.others.is_empty()
+    }
+
+    /// Whether one of these copies can probably be read now.
+    pub(super) fn may_have(&self, copies: &[(RegionId, BlobLocation)]) -> bool {
+        let now = Instant::now();
+        copies.iter().any(|(region, location)| self.readable(region, location, now).is_some())
+    }
+
+    fn readable(&self, region: &RegionId, location: &BlobLocation, now: Instant) -> Option<&Arc<OtherRegion>> {
+        let other = self.others.get(region)?;
+        (!other.is_unavailable(now) && !self.unreadable.contains_key(&location.key)).then_some(other)
+    }
+
+    /// Opens the first readable copy at `offset` and waits for its first bytes. `None` if no copy opens in time. The
+    /// caller then asks the upstream.
+    pub(super) async fn open(self: &Arc<Self>, copies: &[(RegionId, BlobLocation)], offset: u64) -> Option<RegionCopy> {
+        // One deadline for all copies, because the client is waiting for its headers.
+        let until = Instant::now() + self.times.timeout;
+        for (region, location) in copies {
+            let Some(other) = self.readable(region, location, Instant::now()) else { continue };
+            if offset > location.size {
+                continue;
+            }
+            let asked = other.store.get(&location.key, location.size, offset..location.size);
+            let why = match tokio::time::timeout_at(until, asked).await {
+                Ok(Ok(bytes)) => {
+                    self.metrics.copied(region, "opened");
+                    let bytes = Arc::clone(self).watched(Arc::clone(other), *location, bytes);
+                    return Some(RegionCopy { location: *location, bytes });
+                }
+                Ok(Err(source)) => CopyError::Store { region: region.clone(), source },
+                Err(_) => CopyError::Silent(region.clone()),
+            };
+            self.missed(other, location, &why);
+        }
+        None
+    }
+
+    /// Reads a small copy whole, within the time that a copy may take to start.
+    pub(super) async fn read(self: &Arc<Self>, copies: &[(RegionId, BlobLocation)]) -> Option<Bytes> {
+        let read = async {
+            let RegionCopy { location, mut bytes } = self.open(copies, 0).await?;
+            let mut all = BytesMut::with_capacity(usize::try_from(location.size).ok()?);
+            while let Some(piece) = bytes.next().await {
+                all.extend_from_slice(&piece.ok()?);
+            }
+            Some(all.freeze())
+        };
+        tokio::time::timeout(self.times.timeout, read).await.ok().flatten()
+    }
+
+    fn missed(&self, other: &OtherRegion, location: &BlobLocation, why: &CopyError) {
+        let is_of_the_object = matches!(why, CopyError::Store { source, .. } if source.is_miss());
+        if is_of_the_object {
+            info!(object = %location.key, %why, "another region has no copy after all");
+            self.metrics.copied(&other.region, "lost");
+            self.unreadable.insert(location.key, ());
+        } else {
+            warn!(region = %other.region, %why, pause = ?self.times.away, "another region is away");
+            self.metrics.copied(&other.region, "away");
+            other.leave_alone(Instant::now() + self.times.away);
+        }
+    }
+
+    /// Ends the stream with an error if no bytes arrive in time.
+    fn watched(
+        self: Arc<Self>,
+        other: Arc<OtherRegion>,
+        location: BlobLocation,
+        bytes: BlobStream,
+    ) -> BoxStream<'static, Result<Bytes, CopyError>> {
+        let state = Some((self, other, bytes));
+        futures::stream::unfold(state, move |state| async move {
+            let (regions, other, mut bytes) = state?;
+            let why = match tokio::time::timeout(regions.times.silence, bytes.next()).await {
+                Ok(None) => {
+                    debug!(object = %location.key, region = %other.region, "copied from another region");
+                    return None;
+                }
+                Ok(Some(Ok(piece))) => {
+                    regions.metrics.copied_bytes(&other.region, piece.len() as u64);
+                    return Some((Ok(piece), Some((regions, other, bytes))));
+                }
+                Ok(Some(Err(source))) => CopyError::Store { region: other.region.clone(), source },
+                Err(_) => CopyError::Silent(other.region.clone()),
+            };
+            regions.missed(&other, &location, &why);
+            Some((Err(why), None))
+        })
+        .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests;

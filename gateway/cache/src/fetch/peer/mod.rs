@@ -1,0 +1,15 @@
+//! Downloads shared between gateways: one gateway leads, and the others follow it byte by byte.
+//!
+//! ```text
+//!   upstream ──► leading gateway ──► its clients
+//!                      │ one stream per gateway, from byte 0
+//!                      └──► following gateway: own spool, own hash ──► its clients, at every offset
+//! ```
+//!
+//! A follower verifies the digest itself, and holds back the end from its own clients until then. It also checks content access
+//! itself. Only the lease holder can be followed, which prevents cycles. This folder has the protocol and its client; the server is
+//! `crate::fetch::peer_service`.
+
+pub(crate) mod client;
+pub(crate) mod event;
+pub(crate) mod wire;

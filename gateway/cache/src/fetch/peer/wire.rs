@@ -1,0 +1,184 @@
+//! Converts messages between gateways from and to domain types.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use roadstead_proto::cache::entry::BlobLocation;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::wire::{DecodeError, Record};
+use roadstead_rpc::pb::peer::v1 as pb;
+use roadstead_upstream::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
+
+use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::peer::event::{FollowEvent, UpstreamRepository};
+
+fn field(message: &'static str, field: &'static str) -> DecodeError {
+    DecodeError::Field { message, field }
+}
+
+fn on_behalf(upstream: u64, repository: &str) -> Result<UpstreamRepository, DecodeError> {
+    let repository: RepositoryName = repository.parse().map_err(|_| field("FollowEvent", "repository"))?;
+    Ok((UpstreamId(upstream), repository))
+}
+
+pub(crate) fn not_here_to(not_here: UpstreamMiss, upstream: UpstreamId, repository: &RepositoryName) -> pb::NotHere {
+    let upstream = upstream.0;
+    let repository = repository.as_str().to_owned();
+    pb::NotHere { reason: not_here.reason().to_owned(), upstream, repository }
+}
+
+fn not_here_from(m: &pb::NotHere) -> Result<FollowEvent, DecodeError> {
+    let all = [UpstreamMiss::NotFound, UpstreamMiss::Denied, UpstreamMiss::TokenDenied, UpstreamMiss::Forbidden];
+    let not_here = all.into_iter().find(|not_here| not_here.reason() == m.reason);
+    let not_here = not_here.ok_or(field("NotHere", "reason"))?;
+    Ok(FollowEvent::NotHere(not_here, on_behalf(m.upstream, &m.repository)?))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Encodes a failure that the upstream caused. `None` for a failure of this gateway: the followers then try themselves.
+pub(crate) fn failure_to(failure: &DownloadError) -> Option<pb::Failed> {
+    match failure {
+        DownloadError::Upstream { fault, .. } => (!fault.is_own()).then(|| fault_to(fault)),
+        failure => failure.is_damage().then(|| fault_to(&UpstreamFault::Damaged(failure.to_string()))),
+    }
+}
+
+fn fault_to(fault: &UpstreamFault) -> pb::Failed {
+    let status = match fault {
+        UpstreamFault::Status { status, .. }
+        | UpstreamFault::CredentialsRefused(status)
+        | UpstreamFault::RedirectTarget(status) => Some(u32::from(status.as_u16())),
+        UpstreamFault::Denied(denial) => Some(u32::from(denial.status.as_u16())),
+        _ => None,
+    };
+    let message = match fault {
+        UpstreamFault::Connection(text)
+        | UpstreamFault::ForbiddenAddress(text)
+        | UpstreamFault::CredentialsSealed(text)
+        | UpstreamFault::ForeignRealm(text)
+        | UpstreamFault::Redirect(text)
+        | UpstreamFault::Damaged(text)
+        | UpstreamFault::BadAnswer(text) => text.clone(),
+        UpstreamFault::Denied(denial) => format!("{}: {}", denial.code, denial.message),
+        UpstreamFault::Paused { fault, .. } => fault.exact_reason().to_owned(),
+        other => other.to_string(),
+    };
+    let wait = match fault {
+        UpstreamFault::Timeout(waited) => Some(*waited),
+        other => other.retry_after(),
+    };
+    pb::Failed { reason: fault.exact_reason().to_owned(), message, status, retry_after_ms: wait.map(millis) }
+}
+
+/// Decodes a failure. A reason that only a later version knows becomes a bad answer.
+fn fault_from(m: pb::Failed) -> UpstreamFault {
+    let wait = m.retry_after_ms.map(Duration::from_millis);
+    let status = m.status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
+    match (m.reason.as_str(), status) {
+        ("connection", _) => UpstreamFault::Connection(m.message),
+        ("forbidden_address", _) => UpstreamFault::ForbiddenAddress(m.message),
+        ("timeout", _) => UpstreamFault::Timeout(wait.unwrap_or_default()),
+        ("rate_limited", _) => UpstreamFault::RateLimited { retry_after: wait },
+        ("server_error" | "unauthorized" | "forbidden" | "status", Some(status)) => {
+            UpstreamFault::Status { status, retry_after: wait }
+        }
+        ("credentials_refused", Some(status)) => UpstreamFault::CredentialsRefused(status),
+        ("credentials_sealed", _) => UpstreamFault::CredentialsSealed(m.message),
+        ("foreign_realm", _) => UpstreamFault::ForeignRealm(m.message),
+        ("redirect_target", Some(status)) => UpstreamFault::RedirectTarget(status),
+        ("redirect", _) => UpstreamFault::Redirect(m.message),
+        ("damaged", _) => UpstreamFault::Damaged(m.message),
+        ("refused", Some(status)) => {
+            let (code, message) = m.message.split_once(": ").unwrap_or(("DENIED", &m.message));
+            UpstreamFault::Denied(Box::new(UpstreamDenial {
+                status,
+                code: code.to_owned(),
+                message: message.to_owned(),
+            }))
+        }
+        (reason, _) if reason.starts_with("breaker_") => {
+            let fault = match m.message.as_str() {
+                "rate_limited" => UpstreamFault::RateLimited { retry_after: wait },
+                "timeout" => UpstreamFault::Timeout(Duration::ZERO),
+                "connection" => UpstreamFault::Connection("it failed a moment ago".to_owned()),
+                "credentials_refused" => UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED),
+                _ => UpstreamFault::Status { status: StatusCode::BAD_GATEWAY, retry_after: wait },
+            };
+            UpstreamFault::Paused { fault: Box::new(fault), retry_in: wait.unwrap_or_default() }
+        }
+        _ => UpstreamFault::BadAnswer(m.message),
+    }
+}
+
+pub(crate) fn event_from(m: pb::FollowEvent) -> Result<FollowEvent, DecodeError> {
+    use pb::follow_event::Event as Pb;
+    Ok(match m.event.ok_or(field("FollowEvent", "event"))? {
+        Pb::Opened(opened) => FollowEvent::Opened {
+            size: opened.size,
+            from: on_behalf(opened.upstream, &opened.repository)?,
+            began: Revision(opened.began),
+        },
+        Pb::Data(bytes) => FollowEvent::Data(bytes),
+        Pb::Verified(verified) => FollowEvent::Verified(verified.size),
+        Pb::Recorded(recorded) => FollowEvent::Recorded(recorded.location.map(BlobLocation::from_message).transpose()?),
+        Pb::NotHere(not_here) => not_here_from(&not_here)?,
+        Pb::Failed(failed) => FollowEvent::Failed(fault_from(failed)),
+        Pb::Gone(pb::Gone {}) => FollowEvent::Gone,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_mean_the_same_at_the_other_end() {
+        let wait = Duration::from_secs(7);
+        for fault in [
+            UpstreamFault::Connection("reset".to_owned()),
+            UpstreamFault::ForbiddenAddress("127.0.0.1 is closed".to_owned()),
+            UpstreamFault::Timeout(wait),
+            UpstreamFault::RateLimited { retry_after: Some(wait) },
+            UpstreamFault::RateLimited { retry_after: None },
+            UpstreamFault::Status { status: StatusCode::SERVICE_UNAVAILABLE, retry_after: Some(wait) },
+            UpstreamFault::Status { status: StatusCode::FORBIDDEN, retry_after: None },
+            UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED),
+            UpstreamFault::CredentialsSealed("the key".to_owned()),
+            UpstreamFault::ForeignRealm("https://elsewhere".to_owned()),
+            UpstreamFault::RedirectTarget(StatusCode::GONE),
+            UpstreamFault::Redirect("to ftp".to_owned()),
+            UpstreamFault::BadAnswer("nonsense".to_owned()),
+            UpstreamFault::Denied(Box::new(UpstreamDenial {
+                status: StatusCode::FORBIDDEN,
+                code: "PROJECTPOLICYVIOLATION".to_owned(),
+                message: "12 vulnerabilities: see the report".to_owned(),
+            })),
+        ] {
+            assert_eq!(fault_from(fault_to(&fault)), fault);
+        }
+        let left = UpstreamFault::Paused {
+            fault: Box::new(UpstreamFault::RateLimited { retry_after: Some(wait) }),
+            retry_in: wait,
+        };
+        assert_eq!(fault_from(fault_to(&left)), left);
+    }
+
+    #[test]
+    fn a_failure_of_this_gateway_is_not_passed_on_to_followers() {
+        assert!(failure_to(&DownloadError::Abandoned).is_none());
+        assert!(
+            failure_to(&DownloadError::Upstream { upstream: String::new(), fault: UpstreamFault::QueueFull }).is_none()
+        );
+    }
+
+    #[test]
+    fn a_follower_learns_that_the_blob_was_damaged() {
+        let fault = fault_from(failure_to(&DownloadError::TooLarge(7)).unwrap());
+        assert_eq!(fault.step("a").cause, Some(roadstead_proto::records::story::Cause::DamagedContent));
+    }
+}

@@ -1,0 +1,345 @@
+//! Stores fetched content: first in object storage, then in the metadata, where other gateways find it.
+//!
+//! While the metadata accepts no writes, results become pending records. Their bytes are already in object storage,
+//! under a provisional key. Pending records are in memory only: if the gateway ends first, its objects stay unreferenced
+//! until [`crate::upkeep::store_space`] deletes them.
+
+mod pending_record;
+mod pending_writer;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, ObjectKey};
+use roadstead_proto::cache::lease::{FetchedContent, LeaseKey, TagVerdict};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::metadata::outcome::CompletionResult;
+use roadstead_proto::time::Monotonic;
+use roadstead_proto::trace;
+use roadstead_storage::blob::{BlobStore, PutBody};
+use roadstead_storage::error::{Rejection, StorageError};
+use roadstead_storage::temp_file::TempFile;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, warn};
+
+use self::pending_record::PendingRecord;
+pub(super) use self::pending_record::RecordTarget;
+use self::pending_writer::PendingWriter;
+use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
+use crate::metadata_cache::{AccessibleContent, CacheGeneration, MetadataCache};
+use crate::stored_objects::StoredObjects;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::metrics::DownloadMetrics;
+use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_base::telemetry::steps;
+
+static UNSTORED: LogLimit = LogLimit::new();
+/// How often refused manifests are stored again.
+const STORE_AGAIN: Duration = Duration::from_secs(10);
+/// Most bytes of refused manifests. Beyond that, the oldest are stored when they are pulled again after a restart.
+const REFUSED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Most bytes of manifests that are being stored. If the store is slow, further ones count as refused.
+const STORING_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// How long the record of a moved tag waits until its manifest is stored. Other gateways serve the previous image until then.
+const MOVED_TAG_WAIT: Duration = Duration::from_secs(1);
+
+/// A manifest that clients get from memory, so that no pull would store it if the store refuses it now.
+pub(super) struct UnstoredManifest {
+    pub(super) target: RecordTarget,
+    pub(super) content: FetchedContent,
+    pub(super) bytes: Bytes,
+    pub(super) tag: Option<(TagVerdict, Monotonic)>,
+}
+
+/// Stores content, and records it now or later.
+pub struct Recorder {
+    store: Arc<dyn BlobStore>,
+    metadata: Arc<MetadataCache>,
+    objects: Arc<StoredObjects>,
+    session: Arc<Session>,
+    clock: Arc<dyn Clock>,
+    metrics: DownloadMetrics,
+    tasks: TaskTracker,
+    pending: PendingWriter,
+    refused: Mutex<VecDeque<UnstoredManifest>>,
+    /// One permit per byte of the manifests that may be stored now.
+    storing: Arc<Semaphore>,
+}
+
+/// The body of a manifest, whose digest was computed when it arrived.
+fn whole(bytes: Bytes) -> PutBody {
+    PutBody::verified(Box::pin(futures::stream::iter([Ok(bytes)])))
+}
+
+impl Recorder {
+    pub fn new(
+        store: Arc<dyn BlobStore>,
+        metadata: Arc<MetadataCache>,
+        objects: Arc<StoredObjects>,
+        session: Arc<Session>,
+        clock: Arc<dyn Clock>,
+        metrics: DownloadMetrics,
+        tasks: TaskTracker,
+    ) -> Self {
+        let pending = PendingWriter::new(Arc::clone(&metadata), Arc::clone(&session), Arc::clone(&clock));
+        let refused = Mutex::default();
+        let storing = Arc::new(Semaphore::new(STORING_BYTES_MAX));
+        Self { store, metadata, objects, session, clock, metrics, tasks, pending, refused, storing }
+    }
+
+    /// A blob that an upstream has delivered to this gateway. Callers change the fields that differ for other content.
+    pub(super) fn fetched(&self, object: ObjectKey, size: u64, group: GroupId) -> FetchedContent {
+        FetchedContent {
+            object,
+            region: self.session.region().clone(),
+            size,
+            media_type: MediaType::octet_stream(),
+            kind: ContentKind::Blob,
+            // A second hash would cost as much as all other processing of a byte. Code that displays the SHA-1 computes
+            // it from the stored object.
+            sha1: None,
+            children: Vec::new(),
+            unreadable: None,
+            copied: false,
+            group,
+            is_prefetched: false,
+        }
+    }
+
+    /// The content access that the metadata will have, as far as this gateway knows the earlier one.
+    pub(super) fn access(&self, target: &RecordTarget, content: &FetchedContent) -> ContentAccess {
+        let before = self.metadata.access(&target.entry, target.upstream_epoch, &content.object.digest);
+        content.access(before.as_ref(), target.upstream_epoch, self.clock.now())
+    }
+
+    /// Uploads a body to object storage. Returns whether it was stored. A failure is only logged, because clients get
+    /// their bytes anyway.
+    pub(super) async fn upload(&self, object: &ObjectKey, body: PutBody) -> bool {
+        !self.objects.is_closed() && self.is_stored(object, self.store.put(object, body).await)
+    }
+
+    fn is_stored<T>(&self, object: &ObjectKey, result: Result<T, StorageError>) -> bool {
+        let Err(error) = result else {
+            self.objects.note_write(false);
+            return true;
+        };
+        if UNSTORED.allows() {
+            warn!(%object, %error, "an object could not be stored");
+        }
+        let has_download_failed =
+            matches!(error, StorageError::Aborted { .. } | StorageError::Rejected { source: Rejection::Digest(_), .. });
+        if !has_download_failed {
+            self.objects.note_write(true);
+            trace::step(|| steps::not_stored(error));
+        }
+        false
+    }
+
+    /// Turns a temporary file into its object. Returns whether it was stored.
+    pub(super) async fn commit(&self, temp_file: TempFile) -> bool {
+        let object = *temp_file.key();
+        !self.objects.is_closed() && self.is_stored(&object, self.store.commit(temp_file).await)
+    }
+
+    /// Records stored content, and the upstream's answer for the tag with its time. `None` if nothing was recorded or
+    /// will be.
+    pub(super) async fn record(
+        &self,
+        lease: HeldLease,
+        target: RecordTarget,
+        content: FetchedContent,
+        tag: Option<(TagVerdict, Monotonic)>,
+    ) -> Option<AccessibleContent> {
+        let access = self.access(&target, &content);
+        let object = content.object;
+        let key = lease.key().cloned();
+        let build =
+            |key, token| target.completion(key, token, Some(content.clone()), tag.clone().map(|(verdict, _)| verdict));
+        match lease.complete(build).await {
+            Ok(CompletionResult::Live(Some(location))) => Some(AccessibleContent { access, location: Some(location) }),
+            Ok(CompletionResult::Live(None)) => None,
+            Ok(CompletionResult::Outdated) => {
+                debug!(%object, "purged or changed during the download: not recorded");
+                // What was cached in memory during the fetch is outdated too.
+                self.metadata.forget();
+                None
+            }
+            // The metadata may have recorded it despite the error. The next attempt then finds it stored.
+            Err(error) => {
+                warn!(%object, %error, "the metadata did not confirm the record of a stored object: it is recorded later");
+                Some(self.record_later(key?, target, content, tag))
+            }
+        }
+    }
+
+    /// Queues stored content to be recorded when the metadata accepts writes again. This gateway can use the content
+    /// from now on.
+    pub(super) fn record_later(
+        &self,
+        key: LeaseKey,
+        target: RecordTarget,
+        content: FetchedContent,
+        tag: Option<(TagVerdict, Monotonic)>,
+    ) -> AccessibleContent {
+        let location = BlobLocation { key: content.object, size: content.size, stored_at: self.clock.now() };
+        let accessible = AccessibleContent { access: self.access(&target, &content), location: Some(location) };
+        self.pending.push(PendingRecord {
+            key,
+            target,
+            _held: Some(self.objects.hold(content.object)),
+            content: Some(content),
+            tag,
+            _unrecorded: self.metrics.unrecorded(),
+        });
+        accessible
+    }
+
+    /// Stores a manifest and records it, in the background. Without a lease, it becomes a pending record: the metadata
+    /// may be available again by now. The tag is recorded even if its manifest is not stored, and soon if it `supersedes` another image.
+    pub(super) fn store_manifest(
+        self: &Arc<Self>,
+        (view, generation): (Arc<UpstreamView>, CacheGeneration),
+        mut lease: Option<HeldLease>,
+        UnstoredManifest { target, content, bytes, mut tag }: UnstoredManifest,
+        supersedes: bool,
+    ) {
+        let is_full = self.is_full_for(content.group);
+        let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let storing = Arc::clone(&self.storing).try_acquire_many_owned(size).ok().filter(|_| !is_full);
+        let recorder = Arc::clone(self);
+        let unrecorded = self.metrics.unrecorded();
+        self.tasks.spawn(trace::in_background(async move {
+            let _unrecorded = unrecorded;
+            let _held = recorder.objects.hold(content.object);
+            let object = content.object;
+            let body = whole(bytes.clone());
+            let upload = async { storing.is_some() && recorder.upload(&object, body).await }.shared();
+            let wait = if supersedes { MOVED_TAG_WAIT } else { Duration::MAX };
+            if (supersedes || !is_full)
+                && tokio::time::timeout(wait, upload.clone()).await != Ok(true)
+                && let Some((verdict, _)) = tag.take()
+            {
+                recorder.confirm_tag(lease.take(), target.clone(), verdict);
+            }
+            if !upload.await {
+                if !is_full {
+                    recorder.store_later(UnstoredManifest { target, content, bytes, tag });
+                }
+                return;
+            }
+            let repository = target.entry.repository.clone();
+            let digest = content.object.digest;
+            let recorded = match lease {
+                Some(lease) => recorder.record(lease, target, content, tag).await,
+                None => Some(recorder.record_later(LeaseKey::Manifest(target.entry.clone()), target, content, tag)),
+            };
+            if let Some(recorded) = recorded {
+                recorder.metadata.insert_if_current(generation, &view, &repository, &digest, recorded);
+            }
+        }));
+    }
+
+    fn refused(&self) -> MutexGuard<'_, VecDeque<UnstoredManifest>> {
+        // A poisoned lock stays usable: every critical section only inserts or removes.
+        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn store_later(&self, manifest: UnstoredManifest) {
+        let mut refused = self.refused();
+        refused.push_back(manifest);
+        while refused.iter().map(|manifest| manifest.bytes.len()).sum::<usize>() > REFUSED_BYTES_MAX {
+            refused.pop_front();
+        }
+    }
+
+    /// Stores refused manifests as soon as the store takes them.
+    async fn store_refused(&self) {
+        loop {
+            tokio::time::sleep(STORE_AGAIN).await;
+            while let Some(manifest) = { self.refused().pop_front() } {
+                let held = self.objects.hold(manifest.content.object);
+                if !self.upload(&manifest.content.object, whole(manifest.bytes.clone())).await {
+                    self.refused().push_front(manifest);
+                    break;
+                }
+                let UnstoredManifest { target, content, tag, .. } = manifest;
+                self.record_later(LeaseKey::Manifest(target.entry.clone()), target, content, tag);
+                drop(held);
+            }
+        }
+    }
+
+    /// Stores a manifest that was copied from another region, unless another gateway does. A failure is harmless: the
+    /// manifest is copied again.
+    pub(super) fn store_copy(
+        self: &Arc<Self>,
+        (view, generation): (Arc<UpstreamView>, CacheGeneration),
+        mut target: RecordTarget,
+        mut content: FetchedContent,
+        bytes: Bytes,
+    ) {
+        let recorder = Arc::clone(self);
+        let unrecorded = self.metrics.unrecorded();
+        self.tasks.spawn(async move {
+            let _unrecorded = unrecorded;
+            let key = LeaseKey::Manifest(target.entry.clone());
+            let acquired = recorder.session.acquire(key, target.entry.clone(), target.upstream_epoch, None).await;
+            let Ok(LeaseResponse::Held(lease)) = acquired else { return };
+            content.object.token = lease.token;
+            target.began = Revision(lease.token.0);
+            let _held = recorder.objects.hold(content.object);
+            if !recorder.upload(&content.object, whole(bytes)).await {
+                return;
+            }
+            let repository = target.entry.repository.clone();
+            let digest = content.object.digest;
+            if let Some(recorded) = recorder.record(lease, target, content, None).await {
+                recorder.metadata.insert_if_current(generation, &view, &repository, &digest, recorded);
+            }
+        });
+    }
+
+    /// Records the upstream's answer for a tag whose content is already known: in the background, or when the metadata is
+    /// available again if there is no lease.
+    pub(super) fn confirm_tag(self: &Arc<Self>, lease: Option<HeldLease>, target: RecordTarget, verdict: TagVerdict) {
+        let record = PendingRecord {
+            key: LeaseKey::Manifest(target.entry.clone()),
+            target,
+            content: None,
+            _held: None,
+            tag: Some((verdict.clone(), self.clock.monotonic())),
+            _unrecorded: self.metrics.unrecorded(),
+        };
+        let Some(lease) = lease else { return self.pending.push(record) };
+        let recorder = Arc::clone(self);
+        self.tasks.spawn(async move {
+            match lease.complete(|key, token| record.target.completion(key, token, None, Some(verdict))).await {
+                Ok(_) => {}
+                Err(error) if error.code().is_retryable() => recorder.pending.push(record),
+                Err(error) => debug!(%error, "the confirmation of a tag was refused"),
+            }
+        });
+    }
+
+    /// Whether a group gets no new entries.
+    pub(super) fn is_full_for(&self, group: GroupId) -> bool {
+        self.objects.is_full_for(group)
+    }
+
+    /// Writes pending records whenever the metadata is available, until `stop`.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        tokio::select! {
+            () = self.pending.run(stop) => {}
+            () = self.store_refused() => {}
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Writes pending records: when the next attempt is made, and which records can never be written.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::cache::object::SizedObject;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::outcome::CompletionResult;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::pending_record::{PendingRecord, RecordTarget};
+use crate::cluster::leases::{LeaseResponse, Session};
+use crate::metadata_cache::MetadataCache;
+
+/// Interval between attempts after a failure.
+const RETRY_EVERY: Duration = Duration::from_secs(5);
+/// Most pending records, some 1 KiB each. The oldest are dropped, which only costs another download later.
+const PENDING_MAX: usize = 20_000;
+
+/// Writes pending records when the metadata accepts writes.
+pub(super) struct PendingWriter {
+    metadata: Arc<MetadataCache>,
+    session: Arc<Session>,
+    clock: Arc<dyn Clock>,
+    /// Oldest first.
+    records: Mutex<VecDeque<PendingRecord>>,
+    /// Notified when a record is added.
+    wake: Notify,
+}
+
+/// The outcome of an attempt to write a pending record.
+enum RecordAttempt {
+    Done,
+    /// The result can never be recorded.
+    Discarded,
+    /// The metadata is unavailable, or another gateway holds the lease. A later attempt may succeed.
+    Pending,
+}
+
+impl PendingWriter {
+    pub(super) fn new(metadata: Arc<MetadataCache>, session: Arc<Session>, clock: Arc<dyn Clock>) -> Self {
+        Self { metadata, session, clock, records: Mutex::default(), wake: Notify::new() }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, VecDeque<PendingRecord>> {
+        // A poisoned lock stays usable: every critical section only inserts or removes.
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a record. Drops the oldest one if the queue is full.
+    pub(super) fn push(&self, record: PendingRecord) {
+        let mut queue = self.queue();
+        if queue.len() >= PENDING_MAX {
+            queue.pop_front();
+        }
+        queue.push_back(record);
+        self.wake.notify_one();
+    }
+
+    /// Writes pending records whenever the metadata is available, until `stop`.
+    pub(super) async fn run(&self, stop: CancellationToken) {
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => break,
+                () = self.session.wait_for_recovery() => {}
+                () = self.wake.notified() => {}
+                () = tokio::time::sleep(RETRY_EVERY) => {}
+            }
+            self.write_pending().await;
+        }
+        // Last attempt before the process ends.
+        self.write_pending().await;
+        let left = self.queue().len();
+        if left > 0 {
+            warn!(left, "pending records are lost with this process: their content will be fetched again");
+        }
+    }
+
+    async fn write_pending(&self) {
+        let pending = self.queue().len();
+        let mut recorded = 0;
+        // One attempt each: a record that stays pending goes to the end of the queue.
+        for _ in 0..pending {
+            if self.session.is_unavailable() {
+                break;
+            }
+            let Some(record) = self.queue().pop_front() else { break };
+            match self.write(&record).await {
+                RecordAttempt::Done => recorded += 1,
+                RecordAttempt::Discarded => {}
+                RecordAttempt::Pending => self.queue().push_back(record),
+            }
+        }
+        if recorded > 0 {
+            info!(recorded, "pending records were written to the metadata");
+        }
+    }
+
+    async fn write(&self, record: &PendingRecord) -> RecordAttempt {
+        let object = record.content.as_ref().map(|content| SizedObject { object: content.object, size: content.size });
+        let RecordTarget { entry, upstream_epoch, .. } = &record.target;
+        // The damaged object that the result replaces does not count as stored.
+        let unreadable = record.content.as_ref().and_then(|content| content.unreadable);
+        match self.session.acquire(record.key.clone(), entry.clone(), *upstream_epoch, unreadable).await {
+            Ok(LeaseResponse::Held(lease)) => {
+                match lease.complete(|key, token| record.completion(key, token, self.clock.monotonic())).await {
+                    Ok(CompletionResult::Live(location)) => {
+                        self.forget_unless(object, location.map(|location| location.key));
+                        if record.tag.is_some() {
+                            // A later answer takes precedence, and is not announced if it only confirms the recorded tag.
+                            self.metadata.reread_tag(entry).await;
+                        }
+                        RecordAttempt::Done
+                    }
+                    Ok(CompletionResult::Outdated) => {
+                        self.forget_unless(object, None);
+                        RecordAttempt::Discarded
+                    }
+                    Err(MetaError::Refused(refusal)) => {
+                        debug!(%refusal, "a pending record was refused");
+                        RecordAttempt::Pending
+                    }
+                    Err(_) => RecordAttempt::Pending,
+                }
+            }
+            // Another gateway has recorded the same content, or an earlier attempt of this one succeeded and its
+            // response was lost.
+            Ok(LeaseResponse::Stored(stored)) => {
+                if self.forget_unless(object, Some(stored.0.key)) {
+                    self.retire(object).await;
+                }
+                RecordAttempt::Done
+            }
+            Err(MetaError::Refused(refusal)) => {
+                debug!(%refusal, "a pending record is discarded");
+                self.forget_unless(object, None);
+                self.retire(object).await;
+                RecordAttempt::Discarded
+            }
+            Ok(LeaseResponse::HeldElsewhere(_)) | Err(_) => RecordAttempt::Pending,
+        }
+    }
+
+    /// Stops using the object of a pending record, unless it is the recorded one. Returns whether it is another one.
+    fn forget_unless(&self, object: Option<SizedObject>, recorded: Option<ObjectKey>) -> bool {
+        let superfluous = object.filter(|object| recorded != Some(object.object));
+        superfluous.iter().for_each(|object| self.metadata.forget_object(object.object));
+        superfluous.is_some()
+    }
+
+    /// Has an object deleted that is not recorded. A completion does that by itself.
+    async fn retire(&self, object: Option<SizedObject>) {
+        if let Some(object) = object
+            && let Err(error) = self.metadata.retire(object).await
+        {
+            debug!(%error, object = %object.object, "an object without a record stays until the store is compared with the metadata");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The files of a spool, and how the groups share the disk for temporary ones.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::temp_file::TempFileReader;
+
+/// A file with bytes of a body, at their position in the body.
+pub trait SpoolFile: Debug + Send + Sync {
+    /// Reads into `buffer` the bytes from `offset` on. Blocks.
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+}
+
+impl SpoolFile for TempFileReader {
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_verified(buffer, offset)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct SpoolFolder {
+    path: PathBuf,
+    floor: FreeSpaceFloor,
+    /// Bytes in the files of each group.
+    taken: Mutex<HashMap<GroupId, Arc<AtomicU64>>>,
+}
+
+impl SpoolFolder {
+    pub(crate) fn new(path: PathBuf, floor: FreeSpaceFloor) -> Self {
+        Self { path, floor, taken: Mutex::default() }
+    }
+
+    /// Creates a file for a download of `group`. Blocks.
+    pub(crate) fn create(&self, group: GroupId) -> io::Result<UnnamedFile> {
+        let file = tempfile::tempfile_in(&self.path)?;
+        self.floor.admit(&file, 0)?;
+        let of_group = Arc::clone(self.taken.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_default());
+        Ok(UnnamedFile { file, floor: self.floor, taken: AtomicU64::new(0), of_group })
+    }
+}
+
+/// A temporary file, which disappears with its last reader or the process.
+#[derive(Debug)]
+pub struct UnnamedFile {
+    file: File,
+    floor: FreeSpaceFloor,
+    taken: AtomicU64,
+    of_group: Arc<AtomicU64>,
+}
+
+impl UnnamedFile {
+    /// Writes bytes at `offset`. A group has to leave as much space above the floor as its files take, so that the layers of other
+    /// groups can still be stored. Blocks.
+    pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let length = bytes.len() as u64;
+        let of_group = self.of_group.load(Ordering::Relaxed);
+        FreeSpaceFloor(self.floor.0.saturating_add(of_group)).admit(&self.file, length).map_err(|error| {
+            io::Error::other(format!("{error} (including {of_group} bytes, as much as the group's downloads take)"))
+        })?;
+        self.count(length);
+        self.file.write_all_at(bytes, offset)
+    }
+
+    fn count(&self, bytes: u64) {
+        self.taken.fetch_add(bytes, Ordering::Relaxed);
+        self.of_group.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+impl SpoolFile for UnnamedFile {
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_exact_at(buffer, offset)
+    }
+}
+
+impl Drop for UnnamedFile {
+    fn drop(&mut self) {
+        self.of_group.fetch_sub(*self.taken.get_mut(), Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_leaves_as_much_of_the_disk_as_it_takes() {
+        let folder = SpoolFolder::new(std::env::temp_dir(), FreeSpaceFloor(1));
+        let [large, next, of_other_group] = [1, 1, 2].map(|group| folder.create(GroupId(group)).unwrap());
+        // More than any disk has left.
+        large.count(1 << 60);
+        assert!(next.write(b"x", 0).is_err() && of_other_group.write(b"x", 0).is_ok());
+        assert_eq!(next.file.metadata().unwrap().len(), 0);
+        drop(large);
+        next.write(b"x", 0).unwrap();
+    }
+}

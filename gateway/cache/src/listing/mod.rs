@@ -1,0 +1,60 @@
+//! Lists of a repository: cached for a minute, requested once for all clients, and served stale while an upstream is
+//! unavailable.
+//!
+//! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`. `roadstead_gateway::pull::tags` divides the
+//! list into pages for clients.
+
+mod referrers;
+mod tags;
+
+use std::sync::Arc;
+
+use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester};
+use roadstead_proto::cache::entry::{EntryRef, TagEntry};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_upstream::UpstreamClient;
+use tags::ListCache;
+
+use crate::metadata_cache::MetadataCache;
+use crate::resolve::Resolver;
+
+/// Lists tags and referrers.
+pub struct Lister {
+    client: Arc<UpstreamClient>,
+    metadata: Arc<MetadataCache>,
+    resolver: Arc<Resolver>,
+    tags: ListCache,
+    /// Limits the referrer lists that are merged at once.
+    unions: ConcurrencyLimits<Requester>,
+}
+
+const CONCURRENT_UNIONS: usize = 4;
+
+impl Lister {
+    /// A lister with empty caches.
+    pub fn new(
+        client: Arc<UpstreamClient>,
+        metadata: Arc<MetadataCache>,
+        clock: Arc<dyn Clock>,
+        resolver: Arc<Resolver>,
+    ) -> Self {
+        Self {
+            client,
+            metadata,
+            resolver,
+            tags: ListCache::new(clock),
+            unions: ConcurrencyLimits::new(CONCURRENT_UNIONS, CONCURRENT_UNIONS),
+        }
+    }
+
+    /// Applies an announced change of a tag: its repository may be new.
+    pub fn tag_changed(&self, tag: &EntryRef, row: &TagEntry) {
+        self.tags.forget_missing(&(tag.upstream, row.upstream_epoch, tag.repository.clone()));
+    }
+
+    /// Drops the cached lists of an upstream after a purge, or all lists when the metadata watch missed changes.
+    pub fn forget(&self, purged: Option<UpstreamId>) {
+        self.tags.forget(purged);
+    }
+}

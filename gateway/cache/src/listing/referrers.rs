@@ -1,0 +1,136 @@
+//! Referrers of a manifest: signatures, attestations, bills of materials. The list covers all upstreams of the
+//! registry, since referrers may be kept apart from the image.
+//!
+//! The referrers of an upstream are cached as a tag (`Tag::referrers`), like cosign's own tags. Leases, storage and stale copies then
+//! need no second implementation. Only the answer that there is no signature has a table of its own, because it must reserve no name.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::limits::concurrency::Requesters;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::offload::offload;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::requests::{list_requests, referrers_index};
+use tracing::warn;
+
+use super::Lister;
+use super::tags::LISTING_TIMEOUT;
+use crate::fetch::error::{FetchError, upstream_fault};
+use crate::fetch::manifests::entry_of;
+use crate::metadata_cache::RequestKey;
+
+#[derive(Debug, Clone)]
+pub struct ReferrersList {
+    /// An image index.
+    pub index: Bytes,
+    /// How the list was obtained.
+    pub status: CacheStatus,
+    /// An upstream failed, so the list may be incomplete. It must not be cached.
+    pub partial: bool,
+}
+
+impl Lister {
+    /// The referrers of `subject`, of one artifact type or of all. The list may be empty.
+    ///
+    /// # Errors
+    /// If no upstream answered, or the one that the subject came from did not.
+    pub async fn referrers(
+        &self,
+        permit: &Permit,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+    ) -> Result<ReferrersList, FetchError> {
+        self.resolver.cache_subject(permit, subject).await;
+        let (views, is_source_known) = self.subject_first(permit, subject).await;
+        let requests = views.iter().map(|view| self.of_upstream(permit, view, subject));
+        let answers = futures::future::join_all(requests).await;
+        let mut parts = Vec::new();
+        let mut status = CacheStatus::Hit;
+        let mut failed = None;
+        let mut has_answer = false;
+        for (position, (view, answer)) in views.iter().zip(answers).enumerate() {
+            match answer {
+                Ok((part, part_status)) => {
+                    has_answer = true;
+                    status = status.or(part_status);
+                    parts.extend(part);
+                }
+                // Without the answer of the upstream that has the image, an empty list could be wrong.
+                Err(error) if is_source_known && position == 0 => return Err(error),
+                Err(error) => {
+                    warn!(upstream = %view.label, repository = %permit.repository(), %subject, error = error.detail(),
+                          "an upstream could not list the referrers of a manifest: the list has only those of the other upstreams");
+                    failed.get_or_insert(error);
+                }
+            }
+        }
+        let partial = failed.is_some();
+        match failed {
+            Some(error) if !has_answer => return Err(error),
+            _ => {}
+        }
+        if let ([whole], None) = (&parts[..], artifact_type) {
+            return Ok(ReferrersList { index: whole.clone(), status, partial });
+        }
+        // This parses megabytes of JSON, so it runs outside the threads that answer pulls, with few merges at a time.
+        let _slot = self.unions.take(&permit.requester().key()).await;
+        let artifact_type = artifact_type.map(str::to_owned);
+        let union = offload(move || referrers_index::union(&parts, artifact_type.as_deref())).await;
+        // Each part was parsed before.
+        let index = union.ok().and_then(Result::ok).ok_or(FetchError::Abandoned)?;
+        Ok(ReferrersList { index, status, partial })
+    }
+
+    /// The upstreams, with the source of the subject first, and whether that source is known.
+    async fn subject_first(&self, permit: &Permit, subject: &Digest) -> (Vec<Arc<UpstreamView>>, bool) {
+        let registry = permit.registry();
+        let repository = permit.repository();
+        let looked_up = self.metadata.look_up(registry, repository, subject).await.unwrap_or_default();
+        let rank = |view: &Arc<UpstreamView>| {
+            // Recently fetched content may not be recorded in the metadata yet.
+            let was_fetched =
+                looked_up.access(view).is_some() || self.metadata.cached(view, repository, subject).is_some();
+            (!was_fetched, !was_fetched && self.metadata.descriptor(view, repository, subject).is_none())
+        };
+        let mut upstreams = registry.upstreams.clone();
+        upstreams.sort_by_cached_key(rank);
+        let is_source_known = upstreams.first().is_some_and(|view| rank(view) != (true, true));
+        (upstreams, is_source_known)
+    }
+
+    /// The list of one upstream, unless it is empty. It is cached as a tag, so that it is stored with its image.
+    async fn of_upstream(
+        &self,
+        permit: &Permit,
+        view: &Arc<UpstreamView>,
+        subject: &Digest,
+    ) -> Result<(Option<Bytes>, CacheStatus), FetchError> {
+        let Some(tag) = Tag::referrers(subject).map(Reference::Tag) else {
+            // No tag has room for this digest, so its list is not cached.
+            let deadline = Deadline::of(&Requesters::new(permit.requester()), LISTING_TIMEOUT);
+            let answer =
+                list_requests::referrers(&self.client, view, permit.repository(), subject, false, &deadline).await;
+            return match answer.map_err(|fault| upstream_fault(view, fault))? {
+                UpstreamAnswer::Here(list) => Ok((Some(list.bytes), CacheStatus::Miss)),
+                UpstreamAnswer::NotHere(_) => Ok((None, CacheStatus::Miss)),
+            };
+        };
+        let key = RequestKey::of_tag(entry_of(view, permit.repository(), tag.clone()));
+        let has_just_missed = || matches!(self.metadata.failures.get(view, &key), Some(Ok(_)));
+        let was_known = has_just_missed();
+        match self.resolver.manifest(&permit.at(view), &tag).await {
+            Ok(list) => Ok((Some(list.manifest.bytes), list.status)),
+            Err(FetchError::NotFound) if was_known => Ok((None, CacheStatus::Hit)),
+            Err(FetchError::NotFound) if has_just_missed() => Ok((None, CacheStatus::Miss)),
+            Err(FetchError::NotFound) => Ok((None, CacheStatus::Stale { reason: "unavailable", by: Duration::ZERO })),
+            Err(error) => Err(error),
+        }
+    }
+}

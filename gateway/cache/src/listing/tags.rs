@@ -1,0 +1,192 @@
+//! The tags of a repository, from the first upstream that has it. Its list is fresh for a minute, then requested again once for all
+//! clients, and stale if the upstream fails.
+//!
+//! The list is fetched completely, then sorted and paginated by the gateway, because registries paginate differently.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::single_flight::{FlightRole, SingleFlight};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::CredentialId;
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::limits;
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
+use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::requests::list_requests;
+
+use super::Lister;
+use crate::fetch::error::{FetchError, upstream_fault};
+use crate::fetch::next_upstream::{NamedBy, ask_in_order, unless_fetched_before};
+
+/// Time limit of a whole list, all pages together: less than the minute after which proxies give up.
+pub(super) const LISTING_TIMEOUT: Duration = Duration::from_secs(45);
+/// Bytes of memory for all lists.
+const LISTING_MEMORY: u64 = 16 * 1024 * 1024;
+
+type ListKey = (UpstreamId, Epoch, RepositoryName);
+/// Sorted by bytes, without duplicates.
+type Tags = Arc<[Tag]>;
+
+#[derive(Debug, Clone)]
+pub struct TagsList {
+    /// Sorted by bytes, without duplicates.
+    pub tags: Arc<[Tag]>,
+    /// How the list was obtained.
+    pub status: CacheStatus,
+}
+
+impl Lister {
+    /// All tags of a repository, from a single upstream. Tags of different upstreams are never mixed, because they may
+    /// name different images.
+    pub async fn tags(&self, permit: &Permit) -> Result<TagsList, FetchError> {
+        let repository = permit.repository();
+        let upstreams = &permit.registry().upstreams;
+        ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
+            match self.tags.of(&self.client, permit, view).await? {
+                (UpstreamAnswer::Here(tags), status) => Ok(UpstreamAnswer::Here(TagsList { tags, status })),
+                (UpstreamAnswer::NotHere(miss), _) => {
+                    unless_fetched_before(upstreams, position, miss, self.metadata.has_fetched_from(view, repository))
+                        .await
+                }
+            }
+        })
+        .await
+    }
+}
+
+fn sorted(mut tags: Vec<Tag>) -> Tags {
+    tags.sort_unstable();
+    tags.dedup();
+    tags.into()
+}
+
+/// Lists by upstream and repository.
+pub(super) struct ListCache {
+    /// Each with the credentials that it was fetched with. After a new password, it is stale.
+    cached: Remembered<ListKey, (UpstreamAnswer<Tags>, CredentialId)>,
+    /// Recent failures, so that a client that asks in a loop does not cause upstream requests in a loop.
+    failures: Remembered<(ListKey, CredentialId), FetchError>,
+    clock: Arc<dyn Clock>,
+    flights: SingleFlight<(ListKey, CredentialId), Result<UpstreamAnswer<Tags>, FetchError>>,
+}
+
+/// Bytes that a cached list takes besides its content.
+const OVERHEAD: usize = 400;
+
+impl ListCache {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        let weigh = |_: &ListKey, (answer, _): &(UpstreamAnswer<Tags>, CredentialId)| {
+            let tags = if let UpstreamAnswer::Here(tags) = answer { &tags[..] } else { &[] };
+            // A tag is a reference-counted string: its text, two counters and the pointer to it.
+            let content: usize = tags.iter().map(|tag| tag.as_str().len() + 32).sum();
+            u32::try_from(content + OVERHEAD).unwrap_or(u32::MAX)
+        };
+        let cached = Remembered::weighed(LISTING_MEMORY, Arc::clone(&clock), weigh);
+        let failures = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
+        Self { cached, failures, clock, flights: SingleFlight::default() }
+    }
+
+    pub(super) fn forget(&self, purged: Option<UpstreamId>) {
+        let is_purged = |(upstream, ..): &ListKey| purged.is_none_or(|purged| *upstream == purged);
+        self.cached.remove_if(is_purged);
+        self.failures.remove_if(|(list, _)| is_purged(list));
+    }
+
+    /// Forgets that an upstream does not have a list.
+    pub(super) fn forget_missing(&self, list: &ListKey) {
+        if let Some((UpstreamAnswer::NotHere(_), _)) = self.cached.get(list) {
+            self.cached.remove(list);
+        }
+    }
+
+    /// The list of one upstream.
+    async fn of(
+        &self,
+        client: &Arc<UpstreamClient>,
+        permit: &Permit,
+        view: &Arc<UpstreamView>,
+    ) -> Result<(UpstreamAnswer<Tags>, CacheStatus), FetchError> {
+        let list = (view.upstream.id, view.upstream.epoch, permit.repository().clone());
+        let key = (list.clone(), view.source.credential);
+        let credential = view.source.credential;
+        if let Some((answer, _)) = self.cached.get(&list).filter(|cached| cached.1 == credential) {
+            return Ok((answer, CacheStatus::Hit));
+        }
+        // An expired list may be served, but not an expired "not here".
+        let stale = || {
+            let cached = self.cached.last(&list).filter(|cached| matches!(cached.answer.0, UpstreamAnswer::Here(_)))?;
+            let by = self.clock.monotonic().since(cached.until());
+            (by < view.upstream.settings.stale_if_error).then_some((cached.answer.0, by))
+        };
+        let fetch = |requesters| {
+            let deadline = Deadline::of(&requesters, LISTING_TIMEOUT);
+            let client = Arc::clone(client);
+            let view = Arc::clone(view);
+            let cached = self.cached.clone();
+            let failures = self.failures.clone();
+            let key = key.clone();
+            async move {
+                let answer = list_requests::tags(&client, &view, &key.0.2, &deadline).await;
+                let answer = answer.map(|answer| answer.map(sorted)).map_err(|fault| upstream_fault(&view, fault));
+                match &answer {
+                    Ok(answer) => cached.insert(key.0, (answer.clone(), credential), validity(answer)),
+                    Err(error) if error.applies_to_others() => {
+                        if error.denial().is_some() {
+                            cached.remove(&key.0);
+                        }
+                        let validity = error.retry_after().unwrap_or(Duration::MAX).min(limits::FAULT_TTL);
+                        failures.insert(key, error.clone(), validity);
+                    }
+                    Err(_) => {}
+                }
+                answer
+            }
+        };
+        let error = match self.failures.get(&key) {
+            Some(error) => error,
+            // A request with a stale list stops waiting. The fetch continues, so that a slow upstream can still answer.
+            None => tokio::select! {
+                biased;
+                fetched = self.flights.run_for(permit.requester(), key.clone(), fetch) => match fetched {
+                    Ok((Ok(answer), FlightRole::Led)) => return Ok((answer, CacheStatus::Miss)),
+                    Ok((Ok(answer), _)) => return Ok((answer, CacheStatus::Collapsed)),
+                    Ok((Err(error), _)) => error,
+                    Err(_) => FetchError::Abandoned,
+                },
+                () = tokio::time::sleep(limits::UPSTREAM_STALE_DEADLINE), if stale().is_some() => {
+                    let error = upstream_fault(view, UpstreamFault::Timeout(limits::UPSTREAM_STALE_DEADLINE));
+                    self.failures.insert(key.clone(), error.clone(), limits::FAULT_TTL);
+                    error
+                }
+            },
+        };
+        stale().map(|(answer, by)| (answer, CacheStatus::Stale { reason: error.reason(), by })).ok_or(error)
+    }
+}
+
+fn validity(answer: &UpstreamAnswer<Tags>) -> Duration {
+    match answer {
+        UpstreamAnswer::Here(_) => limits::LIST_VALIDITY,
+        UpstreamAnswer::NotHere(_) => limits::NOT_HERE_TTL,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_are_sorted_and_unique() {
+        let tags = ["b", "a", "B", "10", "9", "a"].map(|tag| tag.parse().unwrap());
+        let ordered: Vec<String> = sorted(tags.to_vec()).iter().map(Tag::to_string).collect();
+        assert_eq!(ordered, ["10", "9", "B", "a", "b"]);
+    }
+}

@@ -1,0 +1,393 @@
+//! Caches rows of the metadata in memory. Rows are read on demand; the metadata stays authoritative.
+//!
+//! Keys contain the upstream's epoch. So a change of its URL or user name, or a purge of its cache, invalidates all
+//! earlier rows at the moment when the configuration snapshot is replaced.
+//!
+//! A purge also begins a new generation: a response that was requested in an earlier one is served to its client, and not cached.
+
+mod recent_failures;
+mod rows;
+mod tags;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use roadstead_proto::cache::entry::{
+    ContentAccess, ContentKind, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey,
+};
+use roadstead_proto::cache::object::SizedObject;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore};
+
+use self::recent_failures::RecentFailures;
+pub use self::recent_failures::RequestKey;
+pub use self::rows::{AccessibleContent, DigestLookup};
+use self::rows::{ContentKey, content_key};
+pub use self::tags::{CachedTag, TagAnswers};
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::metadata::snapshot::{RegistryView, UpstreamView};
+
+/// Rows of metadata in memory (tags, content access): some 300 bytes each.
+const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
+
+/// Counts the purges that this gateway has received. A row that was requested in an earlier generation may have been
+/// purged meanwhile, and is not kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct CacheGeneration(u64);
+
+/// Caches rows of the metadata; see the module documentation.
+pub struct MetadataCache {
+    meta: Arc<dyn MetaStore>,
+    region: RegionId,
+    clock: Arc<dyn Clock>,
+    content: Cache<ContentKey, AccessibleContent>,
+    descriptors: Cache<ContentKey, Descriptor>,
+    tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
+    /// Recent responses of upstreams without content.
+    pub failures: RecentFailures,
+    /// Repositories with at least one known manifest. A tag that is new here may name one of them.
+    repositories: Cache<(UpstreamId, Epoch, RepositoryName), ()>,
+    generation: AtomicU64,
+    /// Objects that are missing, damaged or about to be deleted. Their recorded locations are ignored until other objects
+    /// replace them.
+    unreadable: Cache<ObjectKey, ()>,
+}
+
+impl MetadataCache {
+    pub fn new(meta: Arc<dyn MetaStore>, region: RegionId, clock: Arc<dyn Clock>) -> Self {
+        fn rows<K, V>() -> Cache<K, V>
+        where
+            K: std::hash::Hash + Eq + Send + Sync + 'static,
+            V: Clone + Send + Sync + 'static,
+        {
+            Cache::new(METADATA_ROWS_IN_MEMORY)
+        }
+        // As many as there are locations in memory.
+        let unreadable = Cache::new(METADATA_ROWS_IN_MEMORY);
+        let repositories = Cache::new(limits::TOKENS_IN_MEMORY);
+        let generation = AtomicU64::new(0);
+        Self {
+            meta,
+            region,
+            content: rows(),
+            descriptors: rows(),
+            tags: rows(),
+            failures: RecentFailures::new(Arc::clone(&clock)),
+            clock,
+            repositories,
+            generation,
+            unreadable,
+        }
+    }
+
+    pub fn generation(&self) -> CacheGeneration {
+        CacheGeneration(self.generation.load(Ordering::SeqCst))
+    }
+
+    /// Content that is known without a read of the metadata.
+    pub fn cached(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        digest: &Digest,
+    ) -> Option<AccessibleContent> {
+        let content = self.content.get(&content_key(view, repository, digest))?;
+        match content.location {
+            Some(location) if self.unreadable.contains_key(&location.key) => None,
+            _ => Some(content),
+        }
+    }
+
+    /// The recorded object of a digest, also if it is unreadable.
+    pub fn recorded_object(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        digest: &Digest,
+    ) -> Option<ObjectKey> {
+        Some(self.content.get(&content_key(view, repository, digest))?.location?.key)
+    }
+
+    /// The content access of an entry's repository, if it is in memory.
+    pub fn access(&self, entry: &EntryRef, epoch: Epoch, digest: &Digest) -> Option<ContentAccess> {
+        let key = ContentKey { upstream: entry.upstream, epoch, repository: entry.repository.clone(), digest: *digest };
+        Some(self.content.get(&key)?.access)
+    }
+
+    /// Keeps content access that was just recorded or read.
+    pub fn insert(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        digest: &Digest,
+        content: AccessibleContent,
+    ) {
+        if content.access.kind == ContentKind::Manifest {
+            self.repositories.insert((view.upstream.id, view.upstream.epoch, repository.clone()), ());
+        }
+        self.content.insert(content_key(view, repository, digest), content);
+    }
+
+    /// Keeps a row that was requested in `generation`, unless there was a purge since.
+    pub fn insert_if_current(
+        &self,
+        generation: CacheGeneration,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        digest: &Digest,
+        content: AccessibleContent,
+    ) {
+        self.insert(view, repository, digest, content);
+        // Checked after the insertion, so that a concurrent purge is not missed.
+        if generation != self.generation() {
+            self.content.remove(&content_key(view, repository, digest));
+        }
+    }
+
+    pub fn has_manifests(&self, view: &UpstreamView, repository: &RepositoryName) -> bool {
+        self.repositories.contains_key(&(view.upstream.id, view.upstream.epoch, repository.clone()))
+    }
+
+    /// Remembers that an object is missing, damaged or about to be deleted.
+    pub fn mark_unreadable(&self, object: ObjectKey) {
+        self.unreadable.insert(object, ());
+    }
+
+    /// Drops the rows of an object that another one has replaced.
+    pub fn forget_object(&self, object: ObjectKey) {
+        let is_stored_there =
+            |content: &AccessibleContent| content.location.is_some_and(|location| location.key == object);
+        // This scans all rows in memory, which is rare: few results arrive late, and fewer are rejected.
+        for entry in self.content.iter().filter(|entry| is_stored_there(&entry.1)) {
+            self.content.remove(&entry.0);
+        }
+    }
+
+    /// Has an object deleted, unless a location names it.
+    pub async fn retire(&self, object: SizedObject) -> Result<(), MetaError> {
+        let region = self.region.clone();
+        self.meta.propose(Command::RetireObjects { region, objects: vec![object] }).await.map(drop)
+    }
+
+    /// Whether an object is known to be missing, damaged or about to be deleted.
+    pub fn is_unreadable(&self, object: &ObjectKey) -> bool {
+        self.unreadable.contains_key(object)
+    }
+
+    /// Keeps the descriptors of a manifest's children.
+    pub fn insert_children(&self, view: &UpstreamView, repository: &RepositoryName, children: &[Descriptor]) {
+        for child in children {
+            self.descriptors.insert(content_key(view, repository, &child.digest), child.clone());
+        }
+    }
+
+    /// Reads the rows of a digest from the metadata, for all upstreams of a registry at once.
+    pub async fn look_up(
+        &self,
+        registry: &RegistryView,
+        repository: &RepositoryName,
+        digest: &Digest,
+    ) -> Result<DigestLookup, MetaError> {
+        self.look_up_among(&registry.upstreams, repository, digest, Consistency::Local).await
+    }
+
+    /// The same for some upstreams, in their order. Only a linearizable read is sure to see what other gateways
+    /// recorded before this one got its lease.
+    pub async fn look_up_among(
+        &self,
+        views: &[Arc<UpstreamView>],
+        repository: &RepositoryName,
+        digest: &Digest,
+        consistency: Consistency,
+    ) -> Result<DigestLookup, MetaError> {
+        let query = ContentQuery {
+            upstreams: views.iter().map(|view| view.upstream.id).collect(),
+            repository: repository.clone(),
+            digest: *digest,
+            region: self.region.clone(),
+        };
+        let generation = self.generation();
+        let response = self.meta.content(&query, consistency).await?;
+        let unreadable = response.location.filter(|location| self.unreadable.contains_key(&location.key));
+        let unreadable = unreadable.map(|location| location.key.token);
+        let stored_size = response.location.map(|location| location.size);
+        let mut lookup =
+            DigestLookup { revision: response.revision, unreadable, stored_size, ..DigestLookup::default() };
+        for row in response.upstreams {
+            let Some(view) = views.iter().find(|view| view.upstream.id == row.upstream) else { continue };
+            let access = row.access.filter(|access| access.upstream_epoch == view.upstream.epoch);
+            if let (Some(access), false) = (&access, response.elsewhere.is_empty()) {
+                lookup.elsewhere.with_access.push((Arc::clone(view), access.clone()));
+            }
+            if let (Some(access), Some(location)) = (access, response.location) {
+                let content = AccessibleContent { access, location: Some(location) };
+                // Also kept if the object is unreadable, because the download that replaces it has to name it.
+                self.insert_if_current(generation, view, repository, digest, content.clone());
+                lookup.known.extend(unreadable.is_none().then(|| (Arc::clone(view), content)));
+            } else if row.may_share && response.location.is_some() && unreadable.is_none() {
+                lookup.may_share.push(row.upstream);
+            }
+            self.insert_children(view, repository, row.descriptor.as_slice());
+        }
+        lookup.elsewhere.copies = response.elsewhere;
+        Ok(lookup)
+    }
+
+    /// Reads the rows of a digest from the metadata, for one upstream.
+    pub async fn look_up_at(
+        &self,
+        view: &Arc<UpstreamView>,
+        repository: &RepositoryName,
+        digest: &Digest,
+        consistency: Consistency,
+    ) -> Result<Option<AccessibleContent>, MetaError> {
+        let mut lookup = self.look_up_among(std::slice::from_ref(view), repository, digest, consistency).await?;
+        Ok(lookup.known.pop().map(|(_, content)| content))
+    }
+
+    /// How a manifest of an upstream names a digest, as far as this gateway has seen or looked up.
+    pub fn descriptor(&self, view: &UpstreamView, repository: &RepositoryName, digest: &Digest) -> Option<Descriptor> {
+        self.descriptors.get(&content_key(view, repository, digest))
+    }
+
+    /// The upstreams to ask for a digest: first those whose manifests name it or that have delivered it. The others follow, because
+    /// a manifest of one upstream must not hide what another one has.
+    pub fn likely_first(
+        &self,
+        registry: &RegistryView,
+        repository: &RepositoryName,
+        digest: &Digest,
+        lookup: &DigestLookup,
+    ) -> Vec<Arc<UpstreamView>> {
+        let mut views = registry.upstreams.clone();
+        views.sort_by_cached_key(|view| {
+            (self.descriptor(view, repository, digest).is_none(), lookup.access(view).is_none())
+        });
+        views
+    }
+
+    /// A tag of an upstream, as far as it is known without a read of the metadata. From now on it receives announced changes.
+    pub fn tag(&self, view: &UpstreamView, repository: &RepositoryName, tag: &Tag) -> CachedTag {
+        self.tags.get_or_default(&(view.upstream.id, repository.clone(), tag.clone()))
+    }
+
+    /// Applies an announced change of a tag.
+    pub fn tag_changed(&self, entry: EntryRef, row: TagEntry) {
+        if row.gone_since.is_none() {
+            self.failures.forget_tag(&entry);
+        }
+        let EntryRef { upstream, repository, reference } = entry;
+        if let Some(cached) = reference.tag().and_then(|tag| self.tags.get(&(upstream, repository, tag.clone()))) {
+            cached.merge_entry(row, true, self.clock.now());
+        }
+    }
+
+    /// Updates a tag from the metadata, if it is in memory and the metadata is available.
+    pub async fn reread_tag(&self, EntryRef { upstream, repository, reference }: &EntryRef) {
+        if let Some(tag) = reference.tag()
+            && let Some(cached) = self.tags.get(&(*upstream, repository.clone(), tag.clone()))
+            && let Ok(Some(entry)) = self.meta.tag_entry(*upstream, repository, tag, Consistency::Local).await
+        {
+            cached.merge_entry(entry, false, self.clock.now());
+        }
+    }
+
+    /// Updates a tag of an upstream from the metadata.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub async fn read_tag(
+        &self,
+        (view, cached): &(Arc<UpstreamView>, CachedTag),
+        repository: &RepositoryName,
+        tag: &Tag,
+        consistency: Consistency,
+    ) -> Result<(), MetaError> {
+        if let Some(entry) = self.meta.tag_entry(view.upstream.id, repository, tag, consistency).await? {
+            cached.merge_entry(entry, false, self.clock.now());
+        }
+        Ok(())
+    }
+
+    /// A tag at each upstream of a registry, updated from the metadata if that is available.
+    pub async fn read_tags(
+        &self,
+        registry: &RegistryView,
+        repository: &RepositoryName,
+        tag: &Tag,
+    ) -> Vec<(Arc<UpstreamView>, CachedTag)> {
+        let tags: Vec<_> =
+            registry.upstreams.iter().map(|view| (Arc::clone(view), self.tag(view, repository, tag))).collect();
+        let entries =
+            futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
+        let (entries, route) = tokio::join!(entries, self.route(registry, repository, tag, Consistency::Local));
+        let (Some(route), id) = (route, registry.registry.id) else { return tags };
+        // Without its entry, it is unknown whether an upstream has delivered the tag since.
+        for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
+            let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
+            if route.upstream == view.upstream.id {
+                cached.set_served(id);
+            } else if let Some(absence) = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id)
+                && Some((route.routing, absence.asked_at)) > known
+                && self.clock.now().age_of(absence.asked_at).is_some()
+            {
+                cached.set_absence(id, *absence, route.routing);
+            }
+        }
+        tags
+    }
+
+    /// The recorded route of a registry to a tag. `None` also if the metadata is unavailable.
+    pub async fn route(
+        &self,
+        registry: &RegistryView,
+        repository: &RepositoryName,
+        tag: &Tag,
+        consistency: Consistency,
+    ) -> Option<Route> {
+        if registry.is_narrowed {
+            return None;
+        }
+        let key = TagKey { registry: registry.registry.id, repository: repository.clone(), tag: tag.clone() };
+        self.meta.tag(&key, consistency).await.ok()?.route
+    }
+
+    /// Records a route that no request to its upstream has led to.
+    pub async fn record_route(&self, key: TagKey, route: Route) {
+        if let Err(error) = self.meta.propose(Command::RecordRoute(key, route)).await {
+            tracing::debug!(%error, "the route to a tag was not recorded: other gateways ask the upstreams again");
+        }
+    }
+
+    /// Whether an upstream has ever delivered anything of a repository.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub async fn has_fetched_from(&self, view: &UpstreamView, repository: &RepositoryName) -> Result<bool, MetaError> {
+        if self.has_manifests(view, repository) {
+            return Ok(true);
+        }
+        self.meta.fetched_from(view.upstream.id, repository, Consistency::Local).await
+    }
+
+    /// Drops all rows after a purge or missed changes. Purges and evictions are rare, and a dropped row costs one read.
+    pub fn forget(&self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+        self.content.clear();
+        self.descriptors.clear();
+        self.tags.clear();
+        self.repositories.clear();
+        self.failures.clear();
+    }
+}
+
+#[cfg(test)]
+#[path = "metadata_cache_tests.rs"]
+mod tests;

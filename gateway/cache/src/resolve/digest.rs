@@ -1,0 +1,138 @@
+//! Manifests by digest: content-addressed, so what is cached is served and never revalidated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::limits::concurrency::Requesters;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::single_flight::SingleFlight;
+use roadstead_base::telemetry::steps;
+use roadstead_proto::cache::entry::ContentKind;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::trace;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::requests::deadline::Deadline;
+use tracing::warn;
+
+use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
+use crate::fetch::error::FetchError;
+use crate::fetch::manifests::{Manifests, entry_of};
+use crate::fetch::next_upstream::{NamedBy, ask_in_order};
+use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache, RequestKey};
+
+pub(super) struct DigestResolver {
+    metadata: Arc<MetadataCache>,
+    manifests: Arc<Manifests>,
+    /// How long one upstream may take to answer.
+    timeout: Duration,
+    running: SingleFlight<LookupKey, ResolveResult>,
+}
+
+impl DigestResolver {
+    pub(super) fn new(metadata: Arc<MetadataCache>, manifests: Arc<Manifests>, timeout: Duration) -> Self {
+        Self { metadata, manifests, timeout, running: SingleFlight::default() }
+    }
+
+    pub(super) fn in_memory(&self, permit: &Permit, digest: &Digest) -> Option<Resolved> {
+        permit.registry().upstreams.iter().find_map(|view| {
+            let content = self.metadata.cached(view, permit.repository(), digest)?;
+            let manifest = self.manifests.in_memory(digest, &content)?;
+            Some(Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Hit, age: None })
+        })
+    }
+
+    pub(super) async fn resolve(self: &Arc<Self>, permit: &Permit, digest: &Digest, is_probe: bool) -> ResolveResult {
+        for view in &permit.registry().upstreams {
+            if let Some(content) = self.metadata.cached(view, permit.repository(), digest)
+                && let Some(resolved) = self.load_cached(permit, view, digest, &content).await
+            {
+                return Ok(resolved);
+            }
+        }
+        let key = LookupKey::new(permit, Reference::Digest(*digest), self.metadata.generation());
+        let digests = Arc::clone(self);
+        let requester = permit.requester();
+        let permit = permit.clone();
+        let digest = *digest;
+        let look_up = move |requesters| async move { digests.look_up(&permit, &digest, &requesters, is_probe).await };
+        joined_result(self.running.run_for(requester, key, look_up).await)
+    }
+
+    async fn load_cached(
+        &self,
+        permit: &Permit,
+        view: &UpstreamView,
+        digest: &Digest,
+        content: &AccessibleContent,
+    ) -> Option<Resolved> {
+        let manifest = self.manifests.load(view, permit.repository(), digest, content).await?;
+        Some(Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Hit, age: None })
+    }
+
+    /// Gets a manifest from the store, another region or an upstream, although it may be in memory.
+    pub(super) async fn look_up(
+        &self,
+        permit: &Permit,
+        digest: &Digest,
+        requesters: &Requesters,
+        is_probe: bool,
+    ) -> ResolveResult {
+        let registry = permit.registry();
+        let repository = permit.repository();
+        let lookup = match self.metadata.look_up(registry, repository, digest).await {
+            Ok(lookup) => lookup,
+            Err(error) => {
+                warn!(%error, %repository, %digest, "cannot look up a manifest in the metadata; the upstreams are asked");
+                DigestLookup::default()
+            }
+        };
+        for (view, content) in &lookup.known {
+            if let Some(resolved) = self.load_cached(permit, view, digest, content).await {
+                return Ok(resolved);
+            }
+        }
+        for (view, _) in &lookup.elsewhere.with_access {
+            if let Some(manifest) = self.manifests.copy(permit.group(), view, repository, digest).await {
+                return Ok(Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Copied, age: None });
+            }
+        }
+        trace::step(steps::not_cached);
+        let candidates = self.metadata.likely_first(registry, repository, digest, &lookup);
+        ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, is_probe)).await
+    }
+
+    async fn ask(
+        &self,
+        permit: &Permit,
+        view: &Arc<UpstreamView>,
+        digest: &Digest,
+        requesters: &Requesters,
+        is_probe: bool,
+    ) -> Result<UpstreamAnswer<Resolved>, FetchError> {
+        let metadata = &self.metadata;
+        let repository = permit.repository();
+        let reference = Reference::Digest(*digest);
+        let is_named = metadata.descriptor(view, repository, digest).is_some();
+        let key =
+            RequestKey { entry: entry_of(view, repository, reference.clone()), kind: ContentKind::Manifest, is_named };
+        if let Some(Ok(miss)) = metadata.failures.get(view, &key) {
+            return Ok(UpstreamAnswer::NotHere(miss));
+        }
+        let deadline = Deadline::of(requesters, self.timeout);
+        let mut request = self.manifests.request(permit, view, reference, &deadline).await?;
+        request.is_probe = is_probe;
+        let answer = request.get(|_| None, false).await?;
+        if let UpstreamAnswer::NotHere(miss) = answer {
+            metadata.failures.insert(view, key, Ok(miss));
+        }
+        Ok(answer.map(|manifest| Resolved {
+            manifest,
+            upstream: view.upstream.id,
+            status: CacheStatus::Miss,
+            age: None,
+        }))
+    }
+}

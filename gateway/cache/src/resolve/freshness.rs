@@ -1,0 +1,264 @@
+//! The cached copies of tags: which one a pull gets, and whether it is fresh, stale or must not be served.
+//!
+//! Copies belong to upstreams. The order and the rules of a registry select one of them each time that the tag is served, so no
+//! change of these loses a copy.
+//!
+//! A *route* in the metadata says which higher upstreams need not be asked yet, and that the registry has served the tag. Without it,
+//! any client could use `?ns=` to place a public image under a private name, to be served in the next outage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_proto::cache::entry::{Absence, Freshness, TagEntry};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::upstream::OnNotFound;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::UpstreamClient;
+
+use super::result::Resolved;
+use crate::fetch::manifests::{Manifest, Manifests, entry_of};
+use crate::fetch::next_upstream::may_be_skipped;
+use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
+
+/// How long a tag is served after it disappeared upstream (`on_not_found = stale`).
+const STALE_IF_NOT_FOUND: Duration = Duration::from_secs(24 * 3600);
+/// How often a tag is checked within its validity, if its repository has images that were deleted upstream.
+const DELETED_IMAGE_CHECK_EVERY: Duration = Duration::from_secs(60);
+
+/// A tag as one upstream delivered it.
+#[derive(Debug, Clone)]
+pub(super) struct CachedCopy {
+    pub(super) view: Arc<UpstreamView>,
+    pub(super) entry: TagEntry,
+    pub(super) manifest: Manifest,
+}
+
+impl CachedCopy {
+    /// Time since the upstream last confirmed that the tag names this digest. A check that did not find the tag is not a
+    /// confirmation.
+    fn age(&self, now: Timestamp) -> Duration {
+        let TagEntry { gone_since, checked_at, .. } = self.entry;
+        now.since(gone_since.map_or(checked_at, |missing| missing.min(checked_at)))
+    }
+
+    /// This copy as the answer to a pull.
+    pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
+        let is_new = matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
+        let age = shown_age(&self.view, self.age(now)).filter(|_| !is_new);
+        Resolved { manifest: self.manifest, upstream: self.view.upstream.id, status, age }
+    }
+
+    /// The same if no upstream has confirmed it, for this reason.
+    pub(super) fn stale(self, tag: &Tag, reason: &'static str, now: Timestamp) -> Resolved {
+        let by = self.age(now).saturating_sub(lifetime(&self.view, tag).0);
+        self.resolved(CacheStatus::Stale { reason, by }, now)
+    }
+}
+
+/// The value of `Age`. A group that an upstream is shared with gets none: it would show when another group pulled the tag.
+pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> {
+    view.other_group.is_none().then_some(age)
+}
+
+/// The validity of a tag, and how long after it a copy is served while the upstream fails. Signatures are added and withdrawn at
+/// any time, and are needed for as long as their image is served by digest.
+fn lifetime(view: &UpstreamView, tag: &Tag) -> (Duration, Duration) {
+    let settings = &view.upstream.settings;
+    match tag.subject() {
+        Some(_) => (limits::LIST_VALIDITY, Duration::MAX),
+        None => (settings.validity, settings.stale_if_error),
+    }
+}
+
+/// Whether an entry may be served at least while its upstream fails.
+pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
+    let (validity, stale_if_error) = lifetime(view, tag);
+    let keeps_deleted = view.upstream.settings.on_not_found == OnNotFound::Stale && tag.subject().is_none();
+    entry.upstream_epoch == view.upstream.epoch
+        && entry.freshness(now, validity, stale_if_error) != Freshness::Expired
+        && entry.gone_since.is_none_or(|since| keeps_deleted && now.since(since) < STALE_IF_NOT_FOUND)
+}
+
+/// The answer because of which a pull passes an upstream without asking it. It ends with a change of the order, the rules, an address
+/// or a password, and when the upstream delivers the tag.
+pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers) -> Option<Absence> {
+    let (absence, revision) = answers.absence?;
+    let is_skipped = |entry: &TagEntry| may_be_skipped(view) && entry.checked_at < absence.asked_at;
+    (revision >= permit.registry().registry.routing && answers.entry.as_ref().is_none_or(is_skipped)).then_some(absence)
+}
+
+/// The entry that a pull gets without a request to any upstream.
+pub(super) struct FreshEntry<'a> {
+    pub(super) view: &'a Arc<UpstreamView>,
+    pub(super) entry: TagEntry,
+    pub(super) status: CacheStatus,
+    /// Whether it is time to ask a higher upstream again.
+    pub(super) is_recheck_due: bool,
+    /// Whether the registry has served the tag from this upstream before.
+    pub(super) was_served: bool,
+}
+
+/// A tag at the upstreams that a pull may use.
+#[derive(Debug)]
+pub(super) struct TagState {
+    pub(super) tag: Tag,
+    /// In lookup order.
+    pub(super) upstreams: Vec<(Arc<UpstreamView>, CachedTag)>,
+    /// The copy that could be served when the tag was read.
+    pub(super) copy: Option<CachedCopy>,
+}
+
+impl TagState {
+    /// For a signature tag: an upstream that has last answered that it has none. That answer stands in for a stale copy.
+    pub(super) fn lacks_signature(&self) -> Option<&Arc<UpstreamView>> {
+        self.tag.subject()?;
+        self.upstreams.iter().find(|(view, cached)| cached.is_missing(view.upstream.epoch)).map(|(view, _)| view)
+    }
+}
+
+/// Reads the cached copies of tags.
+pub(super) struct CachedCopies {
+    pub(super) client: Arc<UpstreamClient>,
+    pub(super) metadata: Arc<MetadataCache>,
+    pub(super) manifests: Arc<Manifests>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+impl CachedCopies {
+    /// Reads a tag from the metadata, and loads its copy.
+    pub(super) async fn read(&self, permit: &Permit, tag: &Tag) -> Arc<TagState> {
+        let upstreams = self.metadata.read_tags(permit.registry(), permit.repository(), tag).await;
+        let mut state = TagState { tag: tag.clone(), upstreams, copy: None };
+        state.copy = self.usable_copy(permit, &state).await;
+        Arc::new(state)
+    }
+
+    /// The copy that is served if a higher upstream does not answer. That one may have another image of the name, so the registry must
+    /// have served the tag before: the copy may have been fetched for another registry, or for a client that named the upstream.
+    pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
+        let copy = self.usable_copy(permit, state).await?;
+        let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).was_served);
+        let may_be_passed = |(view, cached): &(Arc<UpstreamView>, CachedTag)| {
+            may_be_skipped(view)
+                || cached.get(permit.registry_id()).absence.is_some()
+                || self.has_just_missed(permit, view, &state.tag)
+        };
+        let mut higher = state.upstreams.iter().take_while(|(view, _)| view.upstream.id != copy.view.upstream.id);
+        // A signature names its image by digest, and the client verifies it.
+        (was_served || state.tag.is_of_cosign() || higher.all(may_be_passed)).then_some(copy)
+    }
+
+    /// Whether the "not here" of an upstream is still remembered.
+    pub(super) fn has_just_missed(&self, permit: &Permit, view: &UpstreamView, tag: &Tag) -> bool {
+        let key = RequestKey::of_tag(entry_of(view, permit.repository(), Reference::Tag(tag.clone())));
+        matches!(self.metadata.failures.get(view, &key), Some(Ok(_)))
+    }
+
+    /// The copy that may be served now while its upstream fails: that of the first upstream that has delivered the tag.
+    pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
+        for (view, cached) in &state.upstreams {
+            let Some(entry) = cached.entry() else { continue };
+            if is_usable(view, &state.tag, &entry, self.clock.now())
+                && let Some(copy) = self.load(permit, state, view, entry).await
+            {
+                return Some(copy);
+            }
+            if !may_be_skipped(view) {
+                break;
+            }
+        }
+        None
+    }
+
+    /// An entry with its manifest, if that is cached.
+    pub(super) async fn load(
+        &self,
+        permit: &Permit,
+        state: &TagState,
+        view: &Arc<UpstreamView>,
+        entry: TagEntry,
+    ) -> Option<CachedCopy> {
+        let manifest = match &state.copy {
+            Some(copy) if copy.view.upstream.id == view.upstream.id && copy.entry.digest == entry.digest => {
+                copy.manifest.clone()
+            }
+            _ => self.manifests.cached(permit, view, &entry.digest).await?,
+        };
+        Some(CachedCopy { view: Arc::clone(view), entry, manifest })
+    }
+
+    /// The fresh entry of the first upstream that has a tag, by the `answers` of each upstream of the permit.
+    pub(super) fn fresh_entry<'a>(
+        &self,
+        permit: &'a Permit,
+        tag: &Tag,
+        answers: impl Iterator<Item = TagAnswers>,
+        now: Timestamp,
+    ) -> Option<FreshEntry<'a>> {
+        let mut oldest = Duration::ZERO;
+        let mut is_recheck_due = false;
+        for (view, answers) in permit.registry().upstreams.iter().zip(answers) {
+            let validity = view.upstream.settings.validity;
+            if let Some(absence) = absence(permit, view, &answers) {
+                let age = now.age_of(absence.asked_at)?;
+                oldest = oldest.max(age);
+                is_recheck_due |= age >= absence.pause(validity);
+                continue;
+            }
+            let entry = answers.entry?;
+            let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
+            // Pulls through another registry keep the entry fresh, but do not ask the higher upstreams of this one.
+            let were_asked =
+                oldest < validity || validity.is_zero() || oldest < self.client.validity(view, entry.checked_at, now);
+            return were_asked.then_some(FreshEntry {
+                view,
+                entry,
+                status,
+                is_recheck_due,
+                was_served: answers.was_served,
+            });
+        }
+        None
+    }
+
+    /// The status with which an entry is served without a request to its upstream, if it may be.
+    pub(super) fn fresh_status(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        tag: &Tag,
+        entry: &TagEntry,
+        now: Timestamp,
+    ) -> Option<CacheStatus> {
+        let settings = &view.upstream.settings;
+        if entry.upstream_epoch != view.upstream.epoch || settings.was_rotated_after(entry.checked_at) {
+            return None;
+        }
+        // The deleted image may be the one that the tag named, and the tag names another one by now.
+        let deleted_at = self.metadata.failures.image_deleted_at(view, repository);
+        if deleted_at.is_some_and(|at| at >= entry.checked_at)
+            && now.since(entry.checked_at) >= DELETED_IMAGE_CHECK_EVERY
+            && !self.client.is_rate_budget_used_up(view)
+        {
+            return None;
+        }
+        // A tag that disappeared upstream is checked on each request. Answers are cached for a few seconds.
+        if entry.gone_since.is_some() {
+            return None;
+        }
+        let (validity, stale_if_error) = lifetime(view, tag);
+        match entry.freshness(now, validity, stale_if_error) {
+            Freshness::Fresh => Some(CacheStatus::Hit),
+            Freshness::Stale => {
+                let stretched = self.client.stretched(view, validity, entry.checked_at, now);
+                (now.age_of(entry.checked_at)? < stretched).then_some(CacheStatus::Stretched)
+            }
+            Freshness::Expired => None,
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Resolves references to manifests: from the cache while a tag is fresh, else by asking the upstreams in order.
+//!
+//! Tags are cached by upstream, not by registry, because the same name may refer to different images at each. Every pull selects the copy
+//! by the upstreams of its permit, so no change of order or rules loses one.
+
+mod digest;
+mod freshness;
+mod higher_upstreams;
+mod refresh_ahead;
+mod result;
+mod tag;
+mod tag_request;
+mod upstream_lookup;
+
+use std::sync::Arc;
+
+use digest::DigestResolver;
+use freshness::CachedCopies;
+use higher_upstreams::HigherUpstreams;
+use refresh_ahead::RefreshAhead;
+use result::ResolveResult;
+use roadstead_access::authorization::{ManifestTarget, Permit};
+use roadstead_base::config::Timeouts;
+use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::metrics::TagMetrics;
+use roadstead_base::single_flight::SingleFlight;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::limits;
+use tokio_util::task::TaskTracker;
+
+use crate::fetch::manifests::{Manifest, Manifests};
+pub use result::Resolved;
+pub use tag::PullForecast;
+use tag::TagResolver;
+use upstream_lookup::UpstreamLookups;
+
+/// Maximum number of tags whose last refresh ahead is recorded: about as many as are pulled in a tenth of a day.
+const REFRESHES_IN_MEMORY: u64 = 10_000;
+/// Concurrent requests to upstreams that no client waits for. Each is small, but thousands become due together when a
+/// fleet starts after a night.
+const BACKGROUND_REQUESTS_MAX: usize = 8;
+
+/// Resolves references to manifests.
+pub struct Resolver {
+    tags: TagResolver,
+    digests: Arc<DigestResolver>,
+}
+
+impl Resolver {
+    pub fn new(manifests: Arc<Manifests>, metrics: TagMetrics, timeouts: Timeouts, tasks: TaskTracker) -> Self {
+        let Manifests { client, metadata, session, clock, .. } = &*manifests;
+        let (client, metadata, session, clock) = (client.clone(), metadata.clone(), session.clone(), clock.clone());
+        let timeout = timeouts.answer;
+        let digests = DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout);
+        let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        let copies = Arc::new(CachedCopies { client: Arc::clone(&client), metadata, manifests, clock });
+        let lookups =
+            Arc::new(UpstreamLookups { copies: Arc::clone(&copies), timeout, running: SingleFlight::default() });
+        let slots = ConcurrencyLimits::new(BACKGROUND_REQUESTS_MAX, BACKGROUND_REQUESTS_MAX);
+        let refresh_ahead = Arc::new(RefreshAhead {
+            client,
+            lookups: Arc::clone(&lookups),
+            session,
+            metrics: metrics.clone(),
+            tasks: tasks.clone(),
+            slots: slots.clone(),
+            refreshed: Cache::new(REFRESHES_IN_MEMORY),
+        });
+        let higher_upstreams =
+            Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks: tasks.clone(), slots });
+        let tags = TagResolver {
+            metrics,
+            copies,
+            lookups,
+            refresh_ahead,
+            higher_upstreams,
+            running_reads: SingleFlight::default(),
+            stale_timeout: timeouts.stale,
+            slow_lookups,
+            tasks,
+        };
+        Self { tags, digests: Arc::new(digests) }
+    }
+
+    /// Answers from memory only: a fresh tag or a digest. Nearly every pull takes this path, so it never waits. A tag
+    /// that expires soon is refreshed in the background.
+    pub fn in_memory(&self, permit: &Permit, reference: &Reference) -> Option<Resolved> {
+        match reference {
+            Reference::Tag(tag) => self.tags.in_memory(permit, tag),
+            Reference::Digest(digest) => self.digests.in_memory(permit, digest),
+        }
+    }
+
+    /// Resolves a reference, with requests to the upstreams if necessary.
+    pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
+        match reference {
+            Reference::Tag(tag) => {
+                if let Some(subject) = tag.subject().filter(|_| !tag.is_referrers()) {
+                    self.cache_subject(permit, &subject).await;
+                }
+                self.tags.resolve(permit, tag).await
+            }
+            Reference::Digest(digest) => self.digests.resolve(permit, digest, false).await,
+        }
+    }
+
+    /// Caches the manifest whose signatures a client asks for, if it exists. An admission check asks before the image is pulled, and
+    /// the answer that there is no signature is stored only with a manifest. A slow lookup continues in the background.
+    pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
+        drop(tokio::time::timeout(self.tags.stale_timeout, self.digests.resolve(permit, subject, true)).await);
+    }
+
+    /// What the policy decides on before a resolved manifest is served.
+    pub fn target<'a>(&self, reference: &'a Reference, resolved: &'a Resolved) -> ManifestTarget<'a> {
+        let cached_for = self.tags.copies.clock.now().since(resolved.manifest.created_at);
+        ManifestTarget { reference, digest: &resolved.manifest.digest, upstream: resolved.upstream, cached_for }
+    }
+
+    /// Asks the upstreams for a tag, whatever is cached. If they do not confirm it, the result is a stale copy or an error.
+    pub async fn checked_tag(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
+        self.tags.check(permit, tag).await
+    }
+
+    /// Fetches a manifest that is no longer stored, although it may still be in memory.
+    pub async fn fetch_digest(&self, permit: &Permit, digest: &Digest) -> ResolveResult {
+        self.digests.look_up(permit, digest, &Requesters::new(permit.requester()), false).await
+    }
+
+    /// A manifest that was cached from an upstream. No upstream is asked.
+    pub async fn cached_manifest(
+        &self,
+        permit: &Permit,
+        view: &Arc<UpstreamView>,
+        digest: &Digest,
+    ) -> Option<Manifest> {
+        self.tags.copies.manifests.cached(permit, view, digest).await
+    }
+
+    /// Predicts a pull of a tag.
+    pub async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
+        self.tags.forecast(permit, tag).await
+    }
+}

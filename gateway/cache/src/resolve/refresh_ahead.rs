@@ -1,0 +1,164 @@
+//! Refreshes tags in use before their validity ends, in the background of a pull. No client waits for the refresh.
+//!
+//! ```text
+//!   confirmed                                      9/10         validity
+//!      │──────────────── fresh, nothing happens ─────│▒▒▒▒▒▒▒▒│──│ expired: the next pull asks the upstream
+//!                                                    └ each gateway has its own time in this window
+//! ```
+//!
+//! The time is derived from (tag, gateway, confirmation), so that the gateways of a fleet do not ask at once. The first
+//! gateway records the answer, and the others read the record instead of sending a request. A failed refresh is not
+//! repeated: the first pull after the end of the validity asks the upstream.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::metrics::TagMetrics;
+use roadstead_proto::cache::entry::{EntryRef, TagEntry};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::health::by_source::Circuit;
+use tokio_util::task::TaskTracker;
+use tracing::debug;
+
+use super::upstream_lookup::UpstreamLookups;
+use crate::cluster::leases::Session;
+use crate::fetch::error::FetchError;
+use crate::fetch::manifests::entry_of;
+
+/// A tag is refreshed in the last tenth of its validity: 2.4 of 24 hours. Nearly every tag that several jobs pull daily
+/// is pulled in that time, and early refreshes increase the number of checks by at most a tenth.
+const REFRESH_WINDOW_DIVISOR: u32 = 10;
+
+/// Percentage of the window over which refreshes are spread. The last fifth is left for the check itself.
+const JITTER_PERCENT: u32 = 80;
+
+/// Age from which an entry with this validity is refreshed. `jitter` is specific to the gateway and below 1,000.
+fn due_from(validity: Duration, jitter: u32) -> Duration {
+    let window = validity / REFRESH_WINDOW_DIVISOR;
+    validity - window + window * JITTER_PERCENT / 100 * jitter / 1000
+}
+
+/// A number below 1,000 that is fixed for one gateway and one confirmation of a tag.
+fn jitter(name: &EntryRef, gateway: &str, confirmed: Timestamp) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    (name, gateway, confirmed).hash(&mut hasher);
+    u32::try_from(hasher.finish() % 1000).unwrap_or_default()
+}
+
+/// Refreshes tags before their validity ends.
+pub(super) struct RefreshAhead {
+    pub(super) client: Arc<UpstreamClient>,
+    pub(super) lookups: Arc<UpstreamLookups>,
+    pub(super) session: Arc<Session>,
+    pub(super) metrics: TagMetrics,
+    pub(super) tasks: TaskTracker,
+    pub(super) slots: ConcurrencyLimits<GroupId>,
+    /// Tags that were refreshed, with the time of the confirmation that was due.
+    pub(super) refreshed: Cache<EntryRef, Timestamp>,
+}
+
+impl RefreshAhead {
+    /// Starts the refresh of a tag that was just served, if it is due.
+    pub(super) fn refresh_if_due(
+        self: &Arc<Self>,
+        permit: &Permit,
+        tag: &Tag,
+        view: &Arc<UpstreamView>,
+        entry: &TagEntry,
+        now: Timestamp,
+    ) {
+        let configured = view.upstream.settings.validity;
+        let age = now.since(entry.checked_at);
+        // Nearly every pull returns here. So does a pull of a tag whose validity was extended because the rate budget
+        // is low: a refresh would use more of the budget.
+        if configured.is_zero() || age < due_from(configured, 0) || age >= configured {
+            return;
+        }
+        let validity = self.client.validity(view, entry.checked_at, now);
+        let gateway = &self.session.gateway().0;
+        let name = &entry_of(view, permit.repository(), Reference::Tag(tag.clone()));
+        let was_tried = self.refreshed.get(name).is_some_and(|confirmed| confirmed == entry.checked_at);
+        if was_tried
+            || age < due_from(validity, jitter(name, gateway, entry.checked_at))
+            || self.client.is_paused(view, Circuit::Manifests)
+        {
+            return;
+        }
+        // If all slots are in use, a later pull tries again.
+        let Some(running) = self.slots.try_take(&permit.group()) else { return };
+        self.refreshed.insert(name.clone(), entry.checked_at);
+        let refresh_ahead = Arc::clone(self);
+        let permit = permit.clone();
+        let tag = tag.clone();
+        let confirmed = entry.checked_at;
+        self.tasks.spawn(async move {
+            let _running = running;
+            refresh_ahead.refresh(&permit, &tag, confirmed).await;
+        });
+    }
+
+    async fn refresh(&self, permit: &Permit, tag: &Tag, confirmed: Timestamp) {
+        let state = self.lookups.copies.read(permit, tag).await;
+        // The record of a confirmation is a little later than the confirmation itself.
+        let newer_than = confirmed.after(self.lookups.copies.clock.now().since(confirmed) / 2);
+        let outcome = match self.lookups.join(permit, &state, Some(newer_than)).await.map(|resolved| resolved.status) {
+            Ok(CacheStatus::Revalidated) => "same",
+            Ok(CacheStatus::Miss | CacheStatus::KnownDigest) => "moved",
+            Ok(CacheStatus::Stale { reason: "not-found", .. })
+            | Err(FetchError::NotFound | FetchError::Withdrawn { .. }) => "gone",
+            Ok(CacheStatus::Stale { .. }) | Err(_) => "failed",
+            Ok(CacheStatus::Hit | CacheStatus::Stretched | CacheStatus::Copied | CacheStatus::Collapsed) => "elsewhere",
+        };
+        debug!(repository = %permit.repository(), %tag, outcome, "tag refreshed ahead");
+        self.metrics.refreshed(outcome);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use roadstead_proto::configuration::registry::UpstreamId;
+
+    use super::*;
+
+    fn name(tag: u32) -> EntryRef {
+        let reference = format!("v{tag}").parse().unwrap();
+        EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference }
+    }
+
+    #[test]
+    fn the_gateways_of_a_fleet_refresh_at_different_times() {
+        let jitters: Vec<u32> =
+            (0..1000).map(|gateway| jitter(&name(1), &format!("gateway-{gateway}"), Timestamp(5))).collect();
+        for tenth in 0..10 {
+            let count = jitters.iter().filter(|jitter| *jitter / 100 == tenth).count();
+            assert!((60..140).contains(&count), "{count} of 1000 in tenth {tenth}");
+        }
+        assert_ne!(jitter(&name(1), "a", Timestamp(5)), jitter(&name(2), "a", Timestamp(5)));
+        assert_ne!(jitter(&name(1), "a", Timestamp(5)), jitter(&name(1), "a", Timestamp(6)));
+        assert_eq!(
+            jitter(&name(1), "a", Timestamp(5)),
+            jitter(&name(1), "a", Timestamp(5)),
+            "the time does not change between pulls"
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn refreshes_are_due_in_the_last_tenth_of_the_validity(seconds in 60u64..100_000_000, jitter in 0u32..1000) {
+            let validity = Duration::from_secs(seconds);
+            let due = due_from(validity, jitter);
+            prop_assert!(due >= validity - validity / REFRESH_WINDOW_DIVISOR);
+            prop_assert!(due < validity - validity / 100);
+        }
+    }
+}

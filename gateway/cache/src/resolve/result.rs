@@ -1,0 +1,66 @@
+//! The result of a resolution, and of one that several requests share.
+
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::single_flight::{Abandoned, FlightRole};
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::epoch::{Epoch, Revision};
+use roadstead_proto::image::name::{Reference, RepositoryName};
+
+use crate::fetch::error::FetchError;
+use crate::fetch::manifests::Manifest;
+use crate::metadata_cache::CacheGeneration;
+
+/// A manifest and how it was obtained.
+#[derive(Debug, Clone)]
+pub struct Resolved {
+    pub manifest: Manifest,
+    /// The upstream that the manifest is cached from.
+    pub upstream: UpstreamId,
+    /// How the manifest was obtained, for `Cache-Status`.
+    pub status: CacheStatus,
+    /// Time since the upstream last confirmed that the tag names this manifest. `None` if the upstream did so for this
+    /// request, and for digests, whose content cannot change.
+    pub age: Option<Duration>,
+}
+
+pub(super) type ResolveResult = Result<Resolved, FetchError>;
+
+/// Identifies lookups that may share a result. The key changes with the order of the upstreams, the URL or credentials
+/// of an upstream, and a purge.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct LookupKey {
+    /// `None` if the client named the upstream.
+    registry: Option<RegistryId>,
+    routing: Revision,
+    upstreams: Vec<(UpstreamId, Epoch)>,
+    repository: RepositoryName,
+    reference: Reference,
+    generation: CacheGeneration,
+}
+
+impl LookupKey {
+    pub(super) fn new(permit: &Permit, reference: Reference, generation: CacheGeneration) -> Self {
+        let registry = permit.registry();
+        Self {
+            registry: (!registry.is_narrowed).then_some(registry.registry.id),
+            routing: registry.registry.routing,
+            upstreams: registry.upstreams.iter().map(|view| (view.upstream.id, view.upstream.epoch)).collect(),
+            repository: permit.repository().clone(),
+            reference,
+            generation,
+        }
+    }
+}
+
+/// The result of a shared lookup. A request that joined the lookup of another one gets the status `Collapsed`.
+pub(super) fn joined_result(result: Result<(ResolveResult, FlightRole), Abandoned>) -> ResolveResult {
+    let (outcome, role) = result.map_err(|_| FetchError::Abandoned)?;
+    let mut resolved = outcome?;
+    if role == FlightRole::Joined && resolved.status == CacheStatus::Miss {
+        resolved.status = CacheStatus::Collapsed;
+    }
+    Ok(resolved)
+}

@@ -1,0 +1,208 @@
+//! Resolves tags. A fresh tag is served without a request to the upstream. A stale copy is served if the upstream does
+//! not answer in time.
+//!
+//! A request that holds a stale copy waits only briefly. The upstream lookup continues in the background with the full
+//! timeout, so that the answer of a slow upstream is still recorded.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::metrics::TagMetrics;
+use roadstead_base::single_flight::SingleFlight;
+use roadstead_base::telemetry::steps;
+use roadstead_proto::cache::entry::{Freshness, Route, TagEntry, TagKey};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::{limits, trace};
+use roadstead_upstream::error::UpstreamFault;
+use tokio_util::task::TaskTracker;
+
+use super::freshness::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
+use super::higher_upstreams::HigherUpstreams;
+use super::refresh_ahead::RefreshAhead;
+use super::result::{LookupKey, ResolveResult, Resolved};
+use super::upstream_lookup::UpstreamLookups;
+use crate::fetch::error::FetchError;
+use crate::fetch::manifests::Manifest;
+
+/// The predicted outcome of a pull.
+#[derive(Debug, Clone, Default)]
+pub struct PullForecast {
+    /// The upstream that would be asked first. `None` if no request is needed.
+    pub asks: Option<UpstreamId>,
+    /// The cached copy with its upstream and how it may be used. `None` for a fresh copy while a higher upstream has yet to be asked.
+    pub copy: Option<(Freshness, UpstreamId, TagEntry)>,
+    /// The upstreams whose last answer was "not here".
+    pub not_here: Vec<UpstreamId>,
+}
+
+pub(super) struct TagResolver {
+    pub(super) metrics: TagMetrics,
+    pub(super) copies: Arc<CachedCopies>,
+    pub(super) lookups: Arc<UpstreamLookups>,
+    pub(super) refresh_ahead: Arc<RefreshAhead>,
+    pub(super) higher_upstreams: Arc<HigherUpstreams>,
+    pub(super) running_reads: SingleFlight<LookupKey, Arc<TagState>>,
+    /// How long a request that holds a stale copy waits for an upstream.
+    pub(super) stale_timeout: Duration,
+    /// Tags whose upstream lookup took longer than that. Requests for such a tag get the stale copy at once.
+    pub(super) slow_lookups: Remembered<LookupKey, ()>,
+    pub(super) tasks: TaskTracker,
+}
+
+impl TagResolver {
+    pub(super) fn in_memory(&self, permit: &Permit, tag: &Tag) -> Option<Resolved> {
+        let CachedCopies { metadata, manifests, clock, .. } = &*self.copies;
+        let repository = permit.repository();
+        let answers = permit
+            .registry()
+            .upstreams
+            .iter()
+            .map(|view| metadata.tag(view, repository, tag).get(permit.registry_id()));
+        let now = clock.now();
+        let fresh = self
+            .copies
+            .fresh_entry(permit, tag, answers, now)
+            .filter(|fresh| fresh.was_served || permit.registry().is_narrowed)?;
+        let digest = &fresh.entry.digest;
+        let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
+        Some(self.serve_fresh(permit, tag, &fresh, manifest, now))
+    }
+
+    fn serve_fresh(
+        &self,
+        permit: &Permit,
+        tag: &Tag,
+        fresh: &FreshEntry<'_>,
+        manifest: Manifest,
+        now: Timestamp,
+    ) -> Resolved {
+        let FreshEntry { view, ref entry, status, is_recheck_due, .. } = *fresh;
+        self.refresh_ahead.refresh_if_due(permit, tag, view, entry, now);
+        if is_recheck_due {
+            self.higher_upstreams.recheck(permit, tag, now);
+        }
+        Resolved { manifest, upstream: view.upstream.id, status, age: shown_age(view, now.since(entry.checked_at)) }
+    }
+
+    /// The fresh entry of a tag that was read, if its manifest is cached.
+    async fn fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
+        state.copy.as_ref()?;
+        let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get(permit.registry_id())).collect();
+        let fresh = self.copies.fresh_entry(permit, &state.tag, answers.into_iter(), self.copies.clock.now())?;
+        let copy = self.copies.load(permit, state, fresh.view, fresh.entry.clone()).await?;
+        Some((fresh, copy.manifest))
+    }
+
+    pub(super) async fn resolve(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
+        let key = LookupKey::new(permit, Reference::Tag(tag.clone()), self.copies.metadata.generation());
+        let copies = Arc::clone(&self.copies);
+        let reader = permit.clone();
+        let name = tag.clone();
+        let read = self.running_reads.run(key.clone(), move || async move { copies.read(&reader, &name).await });
+        let (state, _) = read.await.map_err(|_| FetchError::Abandoned)?;
+        if let Some((fresh, manifest)) = self.fresh(permit, &state).await {
+            self.record_route(permit, &state, fresh.view.upstream.id);
+            return Ok(self.serve_fresh(permit, tag, &fresh, manifest, self.copies.clock.now()));
+        }
+        trace::step(if state.copy.is_some() { steps::unconfirmed } else { steps::not_cached });
+        let stale = async {
+            let view = state.copy.as_ref().map(|copy| &copy.view).or_else(|| state.lacks_signature())?;
+            let reason = self.waited_enough(permit, key, view).await;
+            trace::step(steps::not_confirmed_in_time);
+            // Another gateway may have replaced the copy meanwhile.
+            match self.copies.fallback_copy(permit, &state).await {
+                Some(copy) => Some(Ok(copy.stale(tag, reason, self.copies.clock.now()))),
+                None => state.lacks_signature().map(|_| Err(FetchError::NotFound)),
+            }
+        };
+        let resolved = tokio::select! {
+            biased;
+            Some(stale) = stale => stale?,
+            found = self.lookups.join(permit, &state, None) => found?,
+        };
+        if let CacheStatus::Stale { reason, .. } = resolved.status {
+            self.metrics.served_stale(reason);
+        }
+        self.record_route(permit, &state, resolved.upstream);
+        Ok(resolved)
+    }
+
+    /// Resolves a tag by answers that the upstreams give from now on.
+    pub(super) async fn check(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
+        let state = self.copies.read(permit, tag).await;
+        let resolved = self.lookups.check(permit, &state).await?;
+        self.record_route(permit, &state, resolved.upstream);
+        Ok(resolved)
+    }
+
+    /// Records that the registry serves a copy that it has not fetched itself, so that it still does after a restart.
+    fn record_route(&self, permit: &Permit, state: &TagState, upstream: UpstreamId) {
+        let registry = permit.registry_id();
+        let mut not_here = Vec::new();
+        for (view, cached) in &state.upstreams {
+            if view.upstream.id != upstream {
+                not_here.extend(absence(permit, view, &cached.get(registry)));
+            } else if !permit.registry().is_narrowed && cached.set_served(registry) {
+                let key = TagKey { registry, repository: permit.repository().clone(), tag: state.tag.clone() };
+                let route = Route { upstream, not_here, routing: permit.registry().registry.routing };
+                let metadata = Arc::clone(&self.copies.metadata);
+                self.tasks.spawn(async move { metadata.record_route(key, route).await });
+                return;
+            }
+        }
+    }
+
+    /// Returns when a request with a stale copy no longer waits for the upstream lookup, with the reason.
+    async fn waited_enough(&self, permit: &Permit, key: LookupKey, view: &UpstreamView) -> &'static str {
+        if self.slow_lookups.get(&key).is_none() {
+            tokio::time::sleep(self.stale_timeout).await;
+            // If requests wait for their turn in this gateway, the upstream may not be slow.
+            let has_queue = || self.copies.client.has_queue(permit.group(), view);
+            if has_queue() {
+                tokio::time::sleep(self.stale_timeout).await;
+            }
+            if has_queue() {
+                return UpstreamFault::QueueFull.reason();
+            }
+            self.slow_lookups.insert(key, (), limits::FAULT_TTL);
+        }
+        UpstreamFault::Timeout(self.stale_timeout).reason()
+    }
+
+    /// Takes the steps of a pull, and stops before the first request to an upstream.
+    pub(super) async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
+        let copies = &self.copies;
+        let repository = permit.repository();
+        let state = copies.read(permit, tag).await;
+        let mut forecast = PullForecast::default();
+        if self.fresh(permit, &state).await.is_none() {
+            forecast.asks = self.lookups.first_request(permit, &state).await;
+        }
+        let mut fetched = None;
+        for (view, cached) in &state.upstreams {
+            let answers = cached.get(permit.registry_id());
+            if absence(permit, view, &answers).is_some() || copies.has_just_missed(permit, view, tag) {
+                forecast.not_here.push(view.upstream.id);
+            }
+            fetched = fetched.or(answers.entry.map(|entry| (view, entry)));
+        }
+        forecast.copy = match state.copy.clone() {
+            Some(CachedCopy { view, entry, .. }) => {
+                match copies.fresh_status(&view, repository, tag, &entry, copies.clock.now()) {
+                    Some(_) => forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry)),
+                    None => Some((Freshness::Stale, view.upstream.id, entry)),
+                }
+            }
+            None => fetched
+                .filter(|(view, entry)| entry.upstream_epoch == view.upstream.epoch)
+                .map(|(view, entry)| (Freshness::Expired, view.upstream.id, entry)),
+        };
+        forecast
+    }
+}

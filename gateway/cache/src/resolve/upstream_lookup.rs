@@ -1,0 +1,153 @@
+//! Looks up a tag at the upstreams of a registry, and decides when its cached copy is the answer instead.
+//!
+//! A request that has a stale copy waits for the lookup, but does not run it. The lookup is a task with its own, longer deadline.
+//! Under the deadline of the request, an upstream that needs three seconds would never be heard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::limits::concurrency::Requesters;
+use roadstead_base::single_flight::SingleFlight;
+use roadstead_proto::cache::entry::Absence;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::requests::deadline::Deadline;
+use tracing::warn;
+
+use super::freshness::{CachedCopies, CachedCopy, TagState};
+use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
+use super::tag_request::{TagRequest, TagResult};
+use crate::fetch::error::FetchError;
+use crate::fetch::manifests::entry_of;
+use crate::fetch::next_upstream::{NamedBy, ask_in_order, may_be_skipped, unless_fetched_before};
+
+/// Looks up tags at the upstreams. A gateway runs one lookup per tag at a time.
+pub(super) struct UpstreamLookups {
+    pub(super) copies: Arc<CachedCopies>,
+    /// How long a lookup may take.
+    pub(super) timeout: Duration,
+    pub(super) running: SingleFlight<LookupKey, ResolveResult>,
+}
+
+impl UpstreamLookups {
+    /// Joins the running upstream lookup of a tag, or starts one. Confirmations up to `newer_than` do not count.
+    pub(super) async fn join(
+        &self,
+        permit: &Permit,
+        state: &Arc<TagState>,
+        newer_than: Option<Timestamp>,
+    ) -> ResolveResult {
+        let key = LookupKey::new(permit, Reference::Tag(state.tag.clone()), self.copies.metadata.generation());
+        let copies = Arc::clone(&self.copies);
+        let timeout = self.timeout;
+        let requester = permit.requester();
+        let permit = permit.clone();
+        let state = Arc::clone(state);
+        let run = move |requesters| async move {
+            let first = TagRequest { copies: &copies, permit: &permit, state: &state, position: 0, newer_than };
+            look_up(first, &Deadline::of(&requesters, timeout)).await
+        };
+        joined_result(self.running.run_for(requester, key, run).await)
+    }
+
+    /// Looks up a tag without earlier answers. It joins no running lookup, which may have asked before the tag moved.
+    pub(super) async fn check(&self, permit: &Permit, state: &TagState) -> ResolveResult {
+        for (view, _) in &state.upstreams {
+            let entry = entry_of(view, permit.repository(), Reference::Tag(state.tag.clone()));
+            self.copies.metadata.failures.forget_tag(&entry);
+        }
+        // No confirmation counts, not even one by a gateway whose clock is ahead.
+        let first =
+            TagRequest { copies: &self.copies, permit, state, position: 0, newer_than: Some(Timestamp(u64::MAX)) };
+        look_up(first, &Deadline::of(&Requesters::new(permit.requester()), self.timeout)).await
+    }
+
+    /// The upstream that a lookup would send its first request to.
+    pub(super) async fn first_request(&self, permit: &Permit, state: &TagState) -> Option<UpstreamId> {
+        let asked = ask_in_order(NamedBy::Tag, &permit.registry().upstreams, |position, view| async move {
+            let request = TagRequest { copies: &self.copies, permit, state, position, newer_than: None };
+            match request.cached_answer().await {
+                Some(answer @ Ok(_)) => Ok(with_own_copy(request, answer).await?.map(|_| None)),
+                // Faults are cached for a few seconds only, so that a later pull asks this upstream.
+                Some(Err(_)) | None => Ok(UpstreamAnswer::Here(Some(view.upstream.id))),
+            }
+        });
+        asked.await.ok()?
+    }
+}
+
+/// Asks the upstreams in order. If that fails, the cached copy is served.
+async fn look_up(first: TagRequest<'_>, deadline: &Deadline) -> ResolveResult {
+    let TagRequest { copies, permit, state, .. } = first;
+    let upstreams = &permit.registry().upstreams;
+    let asked_at = copies.clock.now();
+    let found = ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
+        let request = TagRequest { position, ..first };
+        // If its faults are skipped, half of the time is left for the next upstream.
+        let has_next = may_be_skipped(view) && position + 1 < upstreams.len();
+        let answer = request.ask(&if has_next { deadline.half() } else { deadline.clone() }).await;
+        if let Ok(UpstreamAnswer::Here(_)) = answer {
+            // Later pulls ask the higher upstreams again in the background, also those that were skipped after a fault.
+            for (view, cached) in &state.upstreams[..position] {
+                cached.set_absence(
+                    permit.registry_id(),
+                    Absence { upstream: view.upstream.id, asked_at, times: 1 },
+                    permit.registry().registry.routing,
+                );
+            }
+        }
+        with_own_copy(request, answer).await
+    });
+    match found.await {
+        Err(error) if is_outage(&error) => match copies.fallback_copy(permit, state).await {
+            Some(copy) => Ok(serve_stale(first, copy, Some(&error))),
+            None if state.lacks_signature().is_some() => Err(FetchError::NotFound),
+            None => Err(error),
+        },
+        found => found,
+    }
+}
+
+/// If the cached copy came from the upstream, it is the answer to a fault, and for some time to "not here": the next upstream may
+/// have another image of the name.
+async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) -> TagResult {
+    let TagRequest { copies, permit, state, position, .. } = request;
+    let upstream @ (view, cached) = &state.upstreams[position];
+    let failure = match answer {
+        Ok(UpstreamAnswer::NotHere(miss)) => Ok(miss),
+        Err(error) if is_outage(&error) => Err(error),
+        answer => return answer,
+    };
+    if cached.entry().is_some()
+        && let Some(copy) = copies.usable_copy(permit, state).await
+        && copy.view.upstream.id == view.upstream.id
+    {
+        return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
+    }
+    let was_fetched = async {
+        if cached.entry().is_none() {
+            copies.metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Local).await?;
+        }
+        Ok(cached.entry().is_some())
+    };
+    unless_fetched_before(&permit.registry().upstreams, position, failure?, was_fetched).await
+}
+
+/// Serves a copy after an error, or after its upstream has answered "not here".
+fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, error: Option<&FetchError>) -> Resolved {
+    let cause = if error.is_some() { "the upstream lookup of a tag failed" } else { "a tag no longer exists upstream" };
+    warn!(
+        registry = %request.permit.registry().label, repository = %request.permit.repository(), tag = %request.state.tag,
+        upstream = %copy.view.label, error = error.map(FetchError::detail), "{cause}; its cached copy is served"
+    );
+    copy.stale(&request.state.tag, error.map_or("not-found", FetchError::reason), request.copies.clock.now())
+}
+
+/// Whether an error says nothing about the image, so that a cached copy may be served.
+fn is_outage(error: &FetchError) -> bool {
+    error.denial().is_none() && !matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. })
+}

@@ -1,0 +1,97 @@
+//! Downloads the images that virtual registries are configured to keep warm. One gateway of each region does this.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authentication::Principal;
+use roadstead_api::Platform;
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_base::metrics::RegistryMetrics;
+use roadstead_proto::configuration::registry::{RegistryId, WarmUp as Scheduled};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{info, warn};
+
+use crate::cluster::leases::Session;
+use crate::warm_up::{WarmUp, WarmUpError, WarmUpRequest};
+
+/// How often the gateway checks whether a warm-up is due.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[derive(Clone)]
+pub struct WarmUpSchedule {
+    pub warm_up: Arc<WarmUp>,
+    pub session: Arc<Session>,
+    pub snapshots: Arc<Snapshots>,
+    pub metrics: RegistryMetrics,
+}
+
+/// The last warm-up of a registry. It is cancelled when this is dropped.
+struct LastWarmUp {
+    scheduled: Scheduled,
+    began: Instant,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl LastWarmUp {
+    fn is_current(&self, scheduled: &Scheduled) -> bool {
+        self.scheduled == *scheduled && self.began.elapsed() < HOUR * scheduled.every_hours
+    }
+}
+
+impl WarmUpSchedule {
+    /// Works until `stop`. A new or changed list is downloaded at once, and also when this gateway takes over: images that are
+    /// stored cost only a request for each tag.
+    pub async fn run(self, stop: CancellationToken) {
+        let mut last: HashMap<RegistryId, LastWarmUp> = HashMap::new();
+        while stop.run_until_cancelled(tokio::time::sleep(CHECK_EVERY)).await.is_some() {
+            let is_responsible = self.session.has_oldest_session(&self.session.region_members());
+            let snapshot = self.snapshots.current();
+            let scheduled =
+                |id: &RegistryId| snapshot.registries.get(id).and_then(|view| view.registry.warm_up.as_ref());
+            last.retain(|id, last| is_responsible && scheduled(id).is_some_and(|scheduled| last.is_current(scheduled)));
+            for (id, view) in snapshot.registries.iter().filter(|_| is_responsible) {
+                if let (Some(scheduled), false) = (&view.registry.warm_up, last.contains_key(id)) {
+                    let schedule = self.clone();
+                    let id = *id;
+                    let list = scheduled.clone();
+                    let _task = AbortOnDropHandle::new(tokio::spawn(async move { schedule.download(id, &list).await }));
+                    last.insert(id, LastWarmUp { scheduled: scheduled.clone(), began: Instant::now(), _task });
+                }
+            }
+        }
+    }
+
+    async fn download(&self, registry: RegistryId, scheduled: &Scheduled) {
+        let platforms: Vec<Platform> = scheduled.platforms.iter().filter_map(|text| text.parse().ok()).collect();
+        let label =
+            self.snapshots.current().registries.get(&registry).map(|view| Arc::clone(&view.label)).unwrap_or_default();
+        // The gateway itself needs no token.
+        let request =
+            WarmUpRequest { principal: &Principal::Anonymous, anonymous_pull: true, registry, platforms: &platforms };
+        let report_failure = |image: &str, error: WarmUpError| {
+            warn!(registry = %label, image, error = error.detail(), "an image could not be downloaded ahead: the next scheduled warm-up tries it again");
+            self.metrics.warmed_up(registry, "failed");
+        };
+        let mut stored = Vec::new();
+        for name in &scheduled.images {
+            match self.warm_up.image(request, name, |_| ()).await {
+                Ok(image) => stored.push((name, image)),
+                Err(error) => report_failure(name, error),
+            }
+        }
+        let mut warm = 0;
+        for (name, image) in stored {
+            if self.warm_up.is_deleted(&image).await {
+                report_failure(name, WarmUpError::Deleted);
+            } else {
+                warm += 1;
+                self.metrics.warmed_up(registry, "stored");
+            }
+        }
+        info!(registry = %label, images = scheduled.images.len(), failed = scheduled.images.len() - warm, "a scheduled warm-up has ended");
+    }
+}

@@ -1,0 +1,58 @@
+//! Which entries of an index a client of a platform pulls.
+
+use roadstead_api::Platform;
+use roadstead_base::oci::manifest::{EntryPlatform, IndexEntry};
+use roadstead_proto::image::digest::Digest;
+
+fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
+    // An index may omit the variant that clients expect for an architecture.
+    let usual = match stated.architecture.as_str() {
+        "arm64" => Some("v8"),
+        "arm" => Some("v7"),
+        _ => None,
+    };
+    let is_variant = wanted.variant.is_none() || wanted.variant.as_deref() == stated.variant.as_deref().or(usual);
+    wanted.os == stated.os && wanted.architecture == stated.architecture && is_variant
+}
+
+/// The entries of an index that a client of the wanted platform may pull. Those without a platform count only if no entry states
+/// the wanted one, as for containerd.
+pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
+    let digests = |is_selected: &dyn Fn(Option<&EntryPlatform>) -> bool| -> Vec<Digest> {
+        entries.iter().filter(|entry| is_selected(entry.platform.as_ref())).map(|entry| entry.digest).collect()
+    };
+    let stated = digests(&|platform| platform.is_some_and(|platform| includes(wanted, platform)));
+    if stated.is_empty() { digests(&|platform| platform.is_none()) } else { stated }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_api::PlatformError;
+
+    use super::*;
+
+    #[test]
+    fn a_platform_without_a_variant_includes_all_variants() {
+        let manifest = |architecture: &str, variant: Option<&str>| EntryPlatform {
+            os: "linux".to_owned(),
+            architecture: architecture.to_owned(),
+            variant: variant.map(str::to_owned),
+        };
+        for (platform, architecture, variant, expected) in [
+            ("linux/amd64", "amd64", None, true),
+            ("linux/arm", "arm", Some("v7"), true),
+            ("linux/arm/v6", "arm", Some("v7"), false),
+            ("linux/arm64/v8", "arm64", None, true),
+            ("linux/arm/v7", "arm", None, true),
+            ("linux/arm/v6", "arm", None, false),
+            ("windows/amd64", "amd64", None, false),
+        ] {
+            let parsed: Platform = platform.parse().unwrap();
+            assert_eq!(parsed.to_string(), platform);
+            assert_eq!(includes(&parsed, &manifest(architecture, variant)), expected, "{platform}");
+        }
+        for text in ["", "amd64", "linux/", "a/b/c/d", "linux//amd64", "linux/amd 64"] {
+            assert_eq!(text.parse::<Platform>(), Err(PlatformError), "{text}");
+        }
+    }
+}

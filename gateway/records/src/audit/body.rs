@@ -1,0 +1,105 @@
+//! The body of a pull. The pull is recorded when its body was sent or dropped, because only then the number of bytes is
+//! known. A long download is also recorded while it runs, so that a killed process does not lose hours of it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use roadstead_proto::time::Monotonic;
+use tracing::warn;
+
+use super::log::AuditLog;
+use super::record::{AuditedPull, PullOutcome};
+
+/// How often a running download is recorded. A killed process loses at most this much of it.
+const AUDIT_PROGRESS_EVERY: Duration = Duration::from_secs(30);
+
+/// A response body that records its pull when it ends.
+pub struct AuditedBody {
+    body: Body,
+    /// Bytes since the previous record.
+    sent: u64,
+    recorded_at: Monotonic,
+    log: Arc<AuditLog>,
+    /// Names the cause of a failed body in one word.
+    cause: fn(&axum::Error) -> String,
+    /// `None` once it is recorded.
+    pull: Option<(AuditedPull, PullOutcome)>,
+}
+
+impl AuditedBody {
+    pub fn new(
+        body: Body,
+        log: Arc<AuditLog>,
+        pull: AuditedPull,
+        outcome: PullOutcome,
+        cause: fn(&axum::Error) -> String,
+    ) -> Self {
+        Self { body, sent: 0, recorded_at: log.monotonic(), log, cause, pull: Some((pull, outcome)) }
+    }
+
+    /// The client only sees its connection break. The log and the audit record have the cause, under the request id.
+    fn failed(&mut self, error: &axum::Error) {
+        if let Some((pull, outcome)) = &mut self.pull {
+            let image = &pull.repository;
+            let reference = &pull.reference;
+            warn!(request = ?pull.request, %image, %reference, sent = self.sent, %error, "the body of a response failed: the connection is aborted");
+            outcome.error = Some((self.cause)(error));
+        }
+    }
+
+    fn sent(&mut self, bytes: usize) {
+        self.sent += bytes as u64;
+        // The last record of the pull follows immediately.
+        if http_body::Body::is_end_stream(&self.body) {
+            return;
+        }
+        let now = self.log.monotonic();
+        if now.since(self.recorded_at) >= AUDIT_PROGRESS_EVERY
+            && let Some((pull, outcome)) = &self.pull
+        {
+            self.log.progress(pull, outcome, std::mem::take(&mut self.sent));
+            self.recorded_at = now;
+        }
+    }
+}
+
+impl http_body::Body for AuditedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        match &frame {
+            Poll::Ready(Some(Ok(frame))) => {
+                if let Some(data) = frame.data_ref() {
+                    let bytes = data.len();
+                    self.sent(bytes);
+                }
+            }
+            Poll::Ready(Some(Err(error))) => self.failed(error),
+            Poll::Ready(None) | Poll::Pending => {}
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for AuditedBody {
+    fn drop(&mut self) {
+        if let Some((pull, outcome)) = self.pull.take() {
+            self.log.pull(pull, outcome, self.sent);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Accepts audit records. A pull never waits here: if the queue is full, its record is dropped and counted.
+
+use std::sync::Arc;
+
+use http::Method;
+use roadstead_access::authentication::Principal;
+use roadstead_base::metrics::AuditMetrics;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::limits;
+use roadstead_proto::time::{Monotonic, Timestamp};
+use tokio::sync::mpsc;
+
+use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, UNKNOWN};
+
+#[derive(Debug, Clone)]
+pub(super) enum AuditEvent {
+    Pull(Box<PullRecord>),
+    Change(Box<ChangeRecord>),
+}
+
+impl AuditEvent {
+    pub(super) fn at(&self) -> Timestamp {
+        match self {
+            Self::Pull(record) => record.at,
+            Self::Change(record) => record.at,
+        }
+    }
+
+    pub(super) fn is_signed_in(&self) -> bool {
+        match self {
+            Self::Pull(record) => matches!(record.pull.principal, Principal::Authenticated(_)),
+            Self::Change(record) => record.principal.kind != UNKNOWN,
+        }
+    }
+
+    /// The bytes that were sent for a pull.
+    pub(super) fn bytes(&self) -> u64 {
+        match self {
+            Self::Pull(record) => record.bytes,
+            Self::Change(_) => 0,
+        }
+    }
+}
+
+/// Sends records to the writer task.
+pub struct AuditLog {
+    events: mpsc::Sender<AuditEvent>,
+    clock: Arc<dyn Clock>,
+    metrics: AuditMetrics,
+}
+
+impl AuditLog {
+    /// Returns the log and the receiver for its writer.
+    pub(super) fn new(clock: Arc<dyn Clock>, metrics: AuditMetrics) -> (Self, mpsc::Receiver<AuditEvent>) {
+        let (events, records) = mpsc::channel(limits::AUDIT_QUEUE);
+        (Self { events, clock, metrics }, records)
+    }
+
+    /// Whether a request is recorded as a pull. An authentication challenge is not: the client has not begun to pull.
+    /// Neither is a HEAD of a blob, or of a manifest by digest. A HEAD of a tag is recorded, since containerd resolves
+    /// the tag with it.
+    pub fn records(pull: &AuditedPull, status: u16) -> bool {
+        let is_pull = match (&pull.reference, pull.operation) {
+            _ if pull.method == Method::GET => true,
+            (Reference::Tag(_), "manifest") => true,
+            _ => false,
+        };
+        is_pull && status != 401
+    }
+
+    /// Records the end of a pull. `bytes` were sent since its previous record.
+    pub fn pull(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64) {
+        self.record(pull, outcome, bytes, false);
+    }
+
+    /// Records a part of a pull that continues.
+    pub(super) fn progress(&self, pull: &AuditedPull, outcome: &PullOutcome, bytes: u64) {
+        self.record(pull.clone(), outcome.clone(), bytes, true);
+    }
+
+    fn record(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64, is_partial: bool) {
+        let at = self.clock.now();
+        let duration = pull.began.elapsed();
+        self.send(AuditEvent::Pull(Box::new(PullRecord { pull, outcome, at, bytes, duration, is_partial })));
+    }
+
+    /// The time by the clock of the records.
+    pub(super) fn monotonic(&self) -> Monotonic {
+        self.clock.monotonic()
+    }
+
+    /// Records a change. Changes are few and none is dropped, so this waits while the queue is full.
+    pub async fn change(&self, record: ChangeRecord) {
+        if self.events.send(AuditEvent::Change(Box::new(record))).await.is_err() {
+            self.metrics.dropped("queue", 1);
+        }
+    }
+
+    fn send(&self, event: AuditEvent) {
+        // Anonymous pulls leave a quarter of the queue to the others.
+        let has_room = event.is_signed_in() || self.events.capacity() > limits::AUDIT_QUEUE / 4;
+        if !has_room || self.events.try_send(event).is_err() {
+            self.metrics.dropped("queue", 1);
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The audit log: every pull and every change, as a line of JSON.
+//!
+//! A request or change puts a record into a queue. One task writes the records to files on the local disk, and another uploads each
+//! closed file to the object store as a segment. A search reads both. The retention time and the size of a segment are in
+//! `roadstead_proto::limits` (`AUDIT_…`).
+//!
+//! # What can be lost
+//!
+//! A record is in the spool 20 ms after the pull ended, and synced to the disk a second later. A killed process loses
+//! those milliseconds, a power failure the last second, and a lost disk everything that was not uploaded: about a
+//! minute, if the object store is available. Records are dropped and counted if they arrive faster than they can be
+//! written, or if the object store is unavailable for so long that the spool is full.
+
+pub mod body;
+pub mod log;
+pub mod read;
+pub mod record;
+pub mod refused_sign_ins;
+mod repeated_events;
+mod retention;
+pub mod segment;
+mod segment_cache;
+mod space_limit;
+mod spool;
+mod tail;
+mod upload;
+mod writer;
+
+pub use retention::{AuditRetention, StoredDays};
+pub use space_limit::{AUDIT_MAX_BYTES, AuditSpace};
+pub use writer::{AuditStorage, AuditTasks, RequestObserver, open};
+
+#[cfg(test)]
+#[path = "audit_tests.rs"]
+mod tests;

@@ -1,0 +1,302 @@
+//! Reads audit records, newest first, from the spool of this gateway and the segments of all gateways of its region.
+//!
+//! Records that another gateway has not uploaded yet are missing: about its last minute. A query reads a bounded amount
+//! of data. If it reaches that bound or takes too long, the page says how far back it looked, and the client can
+//! continue with a query for earlier records.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use roadstead_api::{Record, RecordBody, RecordKind};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::filter::ImageFilter;
+use roadstead_proto::limits;
+use roadstead_proto::offload::offload;
+use roadstead_proto::time::Timestamp;
+use roadstead_storage::object::Segments;
+use tokio::time::timeout;
+
+use super::record::SEVERAL;
+use super::segment::SegmentFormat;
+pub use super::segment_cache::ReadError;
+use super::segment_cache::{AuditFiles, SegmentSource};
+use super::tail::{SegmentTail, is_pull, time_of};
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_base::metrics::AuditMetrics;
+
+/// Most bytes that a query reads.
+const AUDIT_READ_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Concurrent queries. Each holds up to three segments in memory.
+const AUDIT_QUERIES_MAX: usize = 4;
+
+/// Segments that a query reads concurrently, and holds in memory.
+const CONCURRENT_READS: usize = 2;
+/// The lines of a segment that stay in memory: some 200 records, or two of the largest pages.
+const TAIL_BYTES: usize = 128 * 1024;
+/// Lines are kept of this many of the newest segments of a query. Of the others, only the times of their newest records.
+const TAILS_PER_QUERY: usize = 32;
+
+#[derive(Debug)]
+pub struct AuditReader {
+    files: AuditFiles,
+    /// Limits concurrent queries by the group of the caller.
+    slots: ConcurrencyLimits<GroupId>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct AuditSearch {
+    /// Inclusive.
+    pub from: Timestamp,
+    /// Exclusive.
+    pub to: Timestamp,
+    pub filter: AuditFilter,
+    /// Number of newest matching records to leave out: those of earlier pages.
+    pub skip: usize,
+    /// Page size.
+    pub take: usize,
+}
+
+/// Conditions on a record. `None` matches everything.
+#[derive(Debug, Clone, Default)]
+pub struct AuditFilter {
+    pub kind: Option<RecordKind>,
+    pub group: Option<u64>,
+    pub registry: Option<u64>,
+    pub upstream: Option<u64>,
+    /// Matches pulls only.
+    pub image: Option<ImageFilter>,
+    /// Filter by principal name (substring match), or by the whole subject of a person.
+    pub principal: Option<String>,
+    /// Only pulls whose error contains this text.
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AuditPage {
+    /// Newest first.
+    pub records: Vec<Record>,
+    pub has_next: bool,
+    /// Set if the query stopped early, because it read too much or took too long: no record before this time was read.
+    pub looked_back_to: Option<Timestamp>,
+}
+
+impl AuditSearch {
+    /// The time of the newest record before a tail, if a record there may match.
+    fn newest_before(&self, tail: &SegmentTail) -> Option<Timestamp> {
+        let newest =
+            if self.filter.kind == Some(RecordKind::Change) { tail.earlier_change } else { tail.earlier_record };
+        newest.filter(|at| *at >= self.from)
+    }
+}
+
+impl AuditFilter {
+    pub fn matches(&self, record: &Record) -> bool {
+        let (kind, registry, upstream) = match &record.body {
+            RecordBody::Pull(pull) => (RecordKind::Pull, Some(pull.registry_id), pull.upstream_id),
+            RecordBody::Change(change) => {
+                let of = |kind: &str| change.object.id.filter(|_| change.object.kind == kind);
+                (RecordKind::Change, of("registry"), of("upstream"))
+            }
+        };
+        let matches = |expected: Option<u64>, actual: Option<u64>| expected.is_none() || expected == actual;
+        self.kind.is_none_or(|expected| expected == kind)
+            && matches(self.group, record.group_id)
+            && matches(self.registry, registry)
+            && matches(self.upstream, upstream)
+            && self.image.as_ref().is_none_or(|image| matches_image(image, record))
+            && self.error.as_ref().is_none_or(|text| has_error(record, text))
+            && self.principal.as_ref().is_none_or(|principal| {
+                record.principal.subject.as_ref() == Some(principal)
+                    || record.principal.short().to_lowercase().contains(&principal.to_lowercase())
+            })
+    }
+}
+
+fn has_error(record: &Record, text: &str) -> bool {
+    matches!(&record.body, RecordBody::Pull(pull) if pull.error.as_ref().is_some_and(|error| error.contains(text)))
+}
+
+fn matches_image(image: &ImageFilter, record: &Record) -> bool {
+    let RecordBody::Pull(pull) = &record.body else { return false };
+    // A record that stands for pulls of several images may include this one.
+    if pull.image == SEVERAL {
+        return true;
+    }
+    let separator = if pull.reference.contains(':') { '@' } else { ':' };
+    image.matches(&pull.image, &format!("{separator}{}", pull.reference))
+}
+
+/// Adds the newest matching records of some lines to `found`. Only lines whose time is new enough are parsed.
+async fn scan_lines(
+    tail: Arc<SegmentTail>,
+    source: usize,
+    query: &AuditSearch,
+    found: &mut NewestRecords,
+) -> Result<(), ReadError> {
+    if tail.lines.is_empty() {
+        return Ok(());
+    }
+    let AuditSearch { from, to, filter, .. } = query.clone();
+    let max_records = found.max_records;
+    let floor = found.floor();
+    let scan = offload(move || {
+        let mut newest = NewestRecords { max_records, records: BTreeMap::new() };
+        for (position, line) in tail.lines_backwards() {
+            let Some(at) = time_of(line).filter(|at| (from..to).contains(at)) else { continue };
+            if Some(at) <= floor.max(newest.floor()) || (filter.kind == Some(RecordKind::Change) && is_pull(line)) {
+                continue;
+            }
+            // A torn line is the end of a file whose process was killed. It is not a record.
+            let Ok(mut record) = serde_json::from_slice::<Record>(line) else { continue };
+            record.is_unverified = !tail.is_verified;
+            if filter.matches(&record) {
+                newest.add(at, source, position, record);
+            }
+        }
+        newest
+    });
+    found.merge(scan.await.map_err(|_| ReadError::ShuttingDown)?);
+    Ok(())
+}
+
+/// The newest matching records found so far, at most `max_records`.
+struct NewestRecords {
+    max_records: usize,
+    records: BTreeMap<(Timestamp, usize, usize), Record>,
+}
+
+impl NewestRecords {
+    fn add(&mut self, at: Timestamp, source: usize, position: usize, record: Record) {
+        // Among records of the same time, the one written later counts as newer. The order between gateways is
+        // arbitrary.
+        self.records.insert((at, usize::MAX - source, position), record);
+        if self.records.len() > self.max_records {
+            self.records.pop_first();
+        }
+    }
+
+    /// The time of the oldest record, once the set is full. Records that are found later have to be newer.
+    fn floor(&self) -> Option<Timestamp> {
+        self.records.keys().next().map(|(oldest, _, _)| *oldest).filter(|_| self.records.len() == self.max_records)
+    }
+
+    /// Whether no record before `at` can be among the newest any more.
+    fn excludes_before(&self, at: Timestamp) -> bool {
+        Some(at) <= self.floor()
+    }
+
+    /// Merges two sets and keeps the newest records of both.
+    fn merge(&mut self, mut others: Self) {
+        self.records.append(&mut others.records);
+        while self.records.len() > self.max_records {
+            self.records.pop_first();
+        }
+    }
+}
+
+/// The progress of a query.
+struct ScanState {
+    newest: NewestRecords,
+    /// Everything from this time on was read.
+    back_to: Timestamp,
+}
+
+impl AuditReader {
+    pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: AuditMetrics) -> Self {
+        let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, limits::AUDIT_QUERIES_PER_GROUP_MAX);
+        Self { files: AuditFiles::new(dir, segments, format, metrics), slots }
+    }
+
+    /// Returns a page of records for a group. A query that takes too long returns what it found until then.
+    ///
+    /// # Errors
+    /// If the spool or the object store cannot be read, or too many other queries are running.
+    pub async fn read(&self, group: GroupId, query: &AuditSearch) -> Result<AuditPage, ReadError> {
+        let slot = timeout(limits::AUDIT_READ_TIMEOUT, self.slots.take(&group));
+        let _slot = slot.await.map_err(|_| ReadError::Busy)?;
+        // One record more than the page shows whether another page follows.
+        let max_records = query.skip.saturating_add(query.take).saturating_add(1).min(limits::AUDIT_RECORDS_MAX + 1);
+        let mut state =
+            ScanState { newest: NewestRecords { max_records, records: BTreeMap::new() }, back_to: query.to };
+        let is_complete = match timeout(limits::AUDIT_READ_TIMEOUT, self.scan(query, &mut state)).await {
+            Ok(scanned) => scanned?,
+            Err(_) => false,
+        };
+        let ScanState { newest: NewestRecords { mut records, .. }, back_to } = state;
+        if !is_complete {
+            // Between records before `back_to` there may be others that were not read.
+            records.retain(|(at, _, _), _| *at >= back_to);
+        }
+        let has_next = records.len() > query.skip.saturating_add(query.take);
+        let records = records.into_values().rev().skip(query.skip).take(query.take).collect();
+        Ok(AuditPage { records, has_next, looked_back_to: (!is_complete).then_some(back_to) })
+    }
+
+    /// Reads segments, newest first; may be cancelled at any time. Returns whether the query is complete.
+    async fn scan(&self, query: &AuditSearch, state: &mut ScanState) -> Result<bool, ReadError> {
+        let mut files = 0;
+        let mut bytes = 0;
+        for day in self.files.days(query.from, query.to).await? {
+            let sources = self.files.of_day(day, query.from, query.to).await?;
+            let reads = sources.iter().zip(files..).map(|(source, number)| self.read_ahead(source, number, query));
+            let mut reads = futures::stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENT_READS);
+            for source in &sources {
+                state.back_to = state.back_to.min(source.end());
+                if state.newest.excludes_before(source.end()) {
+                    return Ok(true);
+                }
+                if files >= limits::AUDIT_READ_FILES_MAX || bytes >= AUDIT_READ_BYTES_MAX {
+                    return Ok(false);
+                }
+                let Some(read) = reads.next().await else { break };
+                if let Some(tail) = read? {
+                    bytes += self.scan_segment(source, files, tail, query, &mut state.newest).await?;
+                }
+                files += 1;
+            }
+        }
+        Ok(true)
+    }
+
+    /// The tail of the segment with this number in the query. For the oldest segments of a query no lines are cached, so the file is read if it may have a match.
+    async fn read_ahead(
+        &self,
+        source: &SegmentSource,
+        number: usize,
+        query: &AuditSearch,
+    ) -> Result<Option<Arc<SegmentTail>>, ReadError> {
+        match self.files.read_tail(source, kept_bytes(number)).await? {
+            Some(tail) if number >= TAILS_PER_QUERY && query.newest_before(&tail).is_some() => {
+                self.files.read_whole(source, kept_bytes(number)).await
+            }
+            tail => Ok(tail),
+        }
+    }
+
+    /// Searches a tail, and the whole segment if an earlier line may be among the newest. Returns the number of searched bytes.
+    async fn scan_segment(
+        &self,
+        source: &SegmentSource,
+        number: usize,
+        tail: Arc<SegmentTail>,
+        query: &AuditSearch,
+        found: &mut NewestRecords,
+    ) -> Result<usize, ReadError> {
+        let mut bytes = tail.lines.len();
+        let earlier = query.newest_before(&tail);
+        scan_lines(tail, number, query, found).await?;
+        if earlier.is_some_and(|at| !found.excludes_before(at))
+            && let Some(whole) = self.files.read_whole(source, kept_bytes(number)).await?
+        {
+            bytes = whole.lines.len();
+            scan_lines(whole, number, query, found).await?;
+        }
+        Ok(bytes)
+    }
+}
+
+fn kept_bytes(number: usize) -> usize {
+    if number < TAILS_PER_QUERY { TAIL_BYTES } else { 0 }
+}

@@ -1,0 +1,191 @@
+//! Audit records and their encoding as lines of JSON.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use http::{HeaderValue, Method};
+use roadstead_access::authentication::Principal;
+use roadstead_access::authorization::RuleRefusal;
+use roadstead_api::{ChangeLine, ObjectLine, PrincipalLine, Record, RecordBody, RuleChanges, iso8601};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::time::Timestamp;
+use serde::Serialize;
+
+/// A pull, as known when its request arrives.
+#[derive(Debug, Clone)]
+pub struct AuditedPull {
+    pub request: HeaderValue,
+    pub principal: Principal,
+    /// Whether the principal may pull from the registry. One of another group may if the registry allows anonymous pulls.
+    pub has_access: bool,
+    pub registry: RegistryId,
+    pub repository: RepositoryName,
+    pub reference: Reference,
+    /// `manifest` or `blob`.
+    pub operation: &'static str,
+    pub method: Method,
+    pub client: IpAddr,
+    pub began: Instant,
+}
+
+impl AuditedPull {
+    /// Whether the group of the registry may read the record. It must not learn the names of refused principals of other groups.
+    pub fn is_visible_to(&self, group: GroupId) -> bool {
+        match &self.principal {
+            Principal::Anonymous => true,
+            Principal::Authenticated(principal) => self.has_access || principal.can_see(group),
+        }
+    }
+}
+
+/// The response to a pull, without its body.
+#[derive(Debug, Clone)]
+pub struct PullOutcome {
+    pub status: u16,
+    /// The cache status, such as `hit` or `miss`.
+    pub cache: &'static str,
+    /// The upstream that delivered the content.
+    pub upstream: Option<UpstreamId>,
+    pub digest: Option<HeaderValue>,
+    /// Whether the response is for the manifest of an image.
+    pub is_image: bool,
+    /// The reason of a failure.
+    pub error: Option<String>,
+    /// Boxed, so that the records of other pulls stay small.
+    pub refusal: Option<Box<RuleRefusal>>,
+    /// The bytes that the client was sent to the object store for.
+    pub redirected_bytes: u64,
+}
+
+/// A pull that has ended, or a part of a long one. The writer task encodes it, so that the pull does not wait for that.
+#[derive(Debug, Clone)]
+pub struct PullRecord {
+    pub pull: AuditedPull,
+    pub outcome: PullOutcome,
+    /// When the pull ended, or when this part of it was recorded.
+    pub at: Timestamp,
+    /// Body bytes sent since the previous record of the same pull.
+    pub bytes: u64,
+    /// From the arrival of the request to `at`.
+    pub duration: Duration,
+    /// Whether another record of the same pull follows.
+    pub is_partial: bool,
+}
+
+/// A change to the configuration, or a refused attempt at one.
+#[derive(Debug, Clone)]
+pub struct ChangeRecord {
+    pub at: Timestamp,
+    /// The request id.
+    pub request: HeaderValue,
+    pub principal: PrincipalLine,
+    /// The group that owns the object; `None` where it belongs to no group.
+    pub group: Option<GroupId>,
+    /// For example `upstream.update`.
+    pub action: String,
+    pub object: ObjectLine,
+    /// The names of the fields in the request. Never their values, which may be secret.
+    pub fields: Vec<String>,
+    pub rules: Option<RuleChanges>,
+    /// `ok`, or the reason of the refusal.
+    pub outcome: String,
+}
+
+/// Stands for values that differ between the events of one record.
+pub const SEVERAL: &str = "*";
+
+/// The kind of the principal whose credentials were refused. Its name is its address.
+pub const UNKNOWN: &str = "unknown";
+
+/// Values of a line that are not part of the [`PullRecord`]; the writer takes them from the configuration.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ResolvedNames<'a> {
+    /// The group that owns the registry; `None` if only admins may read the record.
+    pub group: Option<GroupId>,
+    /// The name of the upstream.
+    pub upstream: Option<&'a str>,
+}
+
+fn text(value: &HeaderValue) -> &str {
+    value.to_str().unwrap_or("-")
+}
+
+/// A line of JSON that is built piece by piece.
+struct JsonLine(Vec<u8>);
+
+impl JsonLine {
+    /// Appends text as it is. It must contain nothing to escape.
+    fn text(mut self, text: &str) -> Self {
+        self.0.extend_from_slice(text.as_bytes());
+        self
+    }
+
+    fn value(mut self, value: impl Serialize) -> Self {
+        // Writing text and numbers into memory cannot fail.
+        let _ = serde_json::to_writer(&mut self.0, &value);
+        self
+    }
+}
+
+impl PullRecord {
+    /// Encodes the record as a line, with its line break. The result is what serde writes for a [`Record`], but serde
+    /// took a third of the processor time of a warm pull. Image names, digests, request ids and constants contain
+    /// nothing to escape.
+    pub fn line(&self, gateway: &str, names: ResolvedNames<'_>) -> Vec<u8> {
+        let Self { pull, outcome, at, bytes, duration, is_partial } = self;
+        let principal = pull.principal.name();
+        let line = JsonLine(Vec::with_capacity(640));
+        let line = line.text(r#"{"at":""#).text(&iso8601::format(*at));
+        let line = line.text(r#"","gateway":"#).value(gateway);
+        let line = line.text(r#","request_id":""#).text(text(&pull.request));
+        let line = line.text(r#"","principal":{"kind":""#).text(principal.kind);
+        let line = line.text(r#"","id":"#).value(principal.token.map(|id| id.0));
+        let line = line.text(r#","name":"#).value(principal.name);
+        let line =
+            principal.subject().into_iter().fold(line, |line, subject| line.text(r#","subject":"#).value(subject));
+        let line = line.text(r#"},"group_id":"#).value(names.group.map(|group| group.0));
+        let line = line.text(r#","kind":"pull","registry_id":"#).value(pull.registry.0);
+        let line = line.text(r#","operation":""#).text(pull.operation);
+        let line = line.text(r#"","method":""#).text(pull.method.as_str());
+        let line = line.text(r#"","image":""#).text(pull.repository.as_str());
+        let line = line.text(r#"","reference":""#);
+        let line = match &pull.reference {
+            Reference::Tag(tag) => line.text(tag.as_str()),
+            Reference::Digest(digest) => line.text(&digest.to_string()),
+        };
+        let line = match &outcome.digest {
+            Some(digest) => line.text(r#"","digest":""#).text(text(digest)).text("\""),
+            None => line.text(r#"","digest":null"#),
+        };
+        let line = line.text(r#","upstream_id":"#).value(outcome.upstream.map(|id| id.0));
+        let line = line.text(r#","upstream":"#).value(names.upstream);
+        let line = line.text(r#","cache":""#).text(outcome.cache);
+        let line = line.text(r#"","status":"#).value(outcome.status);
+        let line = match &outcome.error {
+            Some(error) => line.text(r#","error":"#).value(error),
+            None => line,
+        };
+        let line = line.text(r#","bytes":"#).value(bytes);
+        let line = line.text(r#","duration_ms":"#).value(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
+        let line = if *is_partial { line.text(r#","is_partial":true"#) } else { line };
+        line.text(r#","client":"#).value(pull.client).text("}\n").0
+    }
+}
+
+impl ChangeRecord {
+    pub fn line(self, gateway: &str) -> Record {
+        let Self { at, request, principal, group, action, object, fields, rules, outcome } = self;
+        Record {
+            at: iso8601::format(at),
+            gateway: gateway.to_owned(),
+            request_id: text(&request).to_owned(),
+            principal,
+            group_id: group.map(|group| group.0),
+            count: None,
+            first_at: None,
+            is_unverified: false,
+            body: RecordBody::Change(ChangeLine { action, object, fields, rules, outcome }),
+        }
+    }
+}

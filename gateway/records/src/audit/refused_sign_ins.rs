@@ -1,0 +1,75 @@
+//! Refused sign-ins, by client. The first one is logged and recorded in the audit log at once, later ones are
+//! summed up once a minute. Attempts are not limited: tokens are too long to be guessed, and a limit would let a client
+//! lock out the others at its address.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use http::HeaderValue;
+use roadstead_api::{ObjectLine, PrincipalLine};
+use roadstead_base::headers::client_address::ClientNetwork;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::limits;
+use roadstead_proto::time::{Monotonic, Timestamp};
+use tracing::warn;
+
+use crate::audit::log::AuditLog;
+use crate::audit::record::{ChangeRecord, UNKNOWN};
+
+const SUMMARY_EVERY: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default, Clone, Copy)]
+struct RefusalCount {
+    recorded_at: Option<Monotonic>,
+    /// Since `recorded_at`.
+    refused: u64,
+}
+
+/// Counts and records refused sign-ins; see the module documentation.
+pub struct RefusedSignIns {
+    by_client: Cache<ClientNetwork, Arc<Mutex<RefusalCount>>>,
+    audit: Arc<AuditLog>,
+    clock: Arc<dyn Clock>,
+}
+
+impl RefusedSignIns {
+    pub fn new(audit: Arc<AuditLog>, clock: Arc<dyn Clock>) -> Self {
+        Self { by_client: Cache::new(limits::NEGATIVE_ANSWERS_MAX), audit, clock }
+    }
+
+    /// Records a refused sign-in.
+    pub async fn add(&self, client: IpAddr, request: &HeaderValue) {
+        let now = self.clock.monotonic();
+        let count = self.by_client.get_or_default(&client.into());
+        let summed_up = {
+            let mut count = count.lock().unwrap_or_else(PoisonError::into_inner);
+            count.refused += 1;
+            let refused = count.refused;
+            let is_due = count.recorded_at.is_none_or(|at| now.since(at) >= SUMMARY_EVERY);
+            if is_due {
+                *count = RefusalCount { recorded_at: Some(now), refused: 0 };
+            }
+            is_due.then_some(refused)
+        };
+        if let Some(times) = summed_up {
+            warn!(%client, times, ?request, "sign-ins with wrong credentials were refused");
+            self.audit.change(record(client, times, request, self.clock.now())).await;
+        }
+    }
+}
+
+fn record(client: IpAddr, times: u64, request: &HeaderValue, at: Timestamp) -> ChangeRecord {
+    ChangeRecord {
+        at,
+        request: request.clone(),
+        principal: PrincipalLine { kind: UNKNOWN.to_owned(), name: client.to_string(), ..PrincipalLine::default() },
+        group: None,
+        action: "sign_in".to_owned(),
+        object: ObjectLine::default(),
+        fields: Vec::new(),
+        rules: None,
+        outcome: format!("wrong credentials were refused, {times} since the last record"),
+    }
+}

@@ -1,0 +1,357 @@
+//! Decides which pulls and changes get a record of their own, and which are counted in a common one. A client that
+//! repeats a pull without end, or that invents names, can therefore neither fill the log nor push out what others did.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher as _;
+use std::time::Duration;
+
+use roadstead_api::{Record, RecordBody, iso8601};
+use roadstead_base::headers::client_address::ClientNetwork;
+use roadstead_base::memory::hasher::SeededHasher;
+use roadstead_proto::day::Day;
+use roadstead_proto::time::Timestamp;
+
+use super::log::AuditEvent;
+use super::record::SEVERAL;
+use super::spool::SpoolLine;
+
+/// How many equal events get their own record before the others are counted. Jobs that start together stay visible.
+const EQUAL_RECORDS: u32 = 10;
+/// How long events are counted before their record is written. A killed process loses the counts of this time.
+pub(super) const MERGE_FOR: Duration = Duration::from_secs(60);
+/// Most different events that are remembered: with all of them repeated, some 12 MiB.
+const MERGE_MAX: usize = 16_384;
+/// Most clients whose records are counted by day. Further clients are limited only by the space that is free.
+const CLIENTS_MAX: usize = 100_000;
+
+/// How exactly a record names what happened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Detail {
+    Full,
+    /// The repository of pulls, or the action of changes.
+    Subject,
+    Client,
+}
+
+/// Events that are counted until their common record is written.
+#[derive(Debug)]
+struct MergedEvents {
+    /// Encoded only when the record is written.
+    last: AuditEvent,
+    count: u64,
+    bytes: u64,
+    first_at: Timestamp,
+    client: u64,
+    detail: Detail,
+}
+
+/// Events with the same key.
+#[derive(Debug, Default)]
+struct EqualEvents {
+    /// How many got a record of their own.
+    recorded: u32,
+    merged: Option<Box<MergedEvents>>,
+}
+
+/// Bytes of today's records by client, before compression.
+#[derive(Debug, Default)]
+struct DailyBytes {
+    by_client: HashMap<u64, u64, SeededHasher>,
+    total: u64,
+}
+
+/// Merges equal events, and those of clients that take more than their share of the log.
+#[derive(Debug, Default)]
+pub(super) struct EventMerger {
+    events: HashMap<u64, EqualEvents, SeededHasher>,
+    /// When the first of them was added.
+    began: Timestamp,
+    day: Day,
+    /// Separate for pulls and for changes, each without and with a sign-in, so that a flood of one kind does not cause the events
+    /// of another kind to be merged.
+    bytes: [[DailyBytes; 2]; 2],
+}
+
+impl DailyBytes {
+    /// A client has full records while they take less than half of what is free, so that others always have space.
+    fn detail(&self, client: u64, most: u64) -> Detail {
+        let used = self.by_client.get(&client).copied().unwrap_or_default();
+        let free = most.saturating_sub(self.total);
+        if used.saturating_mul(2) < free {
+            Detail::Full
+        } else if used < free {
+            Detail::Subject
+        } else {
+            Detail::Client
+        }
+    }
+
+    fn add(&mut self, client: u64, bytes: usize) {
+        self.total += bytes as u64;
+        if self.by_client.len() < CLIENTS_MAX || self.by_client.contains_key(&client) {
+            *self.by_client.entry(client).or_default() += bytes as u64;
+        }
+    }
+}
+
+impl EventMerger {
+    /// Returns the record of an event, or counts the event. `daily_max` are the bytes that the records of a day may take.
+    pub(super) fn add(
+        &mut self,
+        event: AuditEvent,
+        daily_max: u64,
+        encode: impl Fn(&AuditEvent) -> Vec<u8>,
+    ) -> Option<SpoolLine> {
+        let at = event.at();
+        if Day::of(at) != self.day {
+            self.day = Day::of(at);
+            self.bytes = Default::default();
+        }
+        if self.events.is_empty() {
+            self.began = at;
+        }
+        let client = client_hash(&event);
+        let detail = self.bytes_of(&event).detail(client, daily_max);
+        let equal = self.events.entry(event_hash(&event, client, detail)).or_default();
+        let own_records = if detail == Detail::Full { EQUAL_RECORDS } else { 1 };
+        if equal.recorded >= own_records {
+            match &mut equal.merged {
+                Some(merged) => merged.add(event),
+                none => *none = Some(Box::new(MergedEvents::new(event, client, detail))),
+            }
+            return None;
+        }
+        equal.recorded += 1;
+        let bytes = match detail {
+            Detail::Full => encode(&event),
+            _ => MergedEvents::new(event.clone(), client, detail).line(encode),
+        };
+        self.bytes_of(&event).add(client, bytes.len());
+        Some(SpoolLine { at, bytes })
+    }
+
+    /// Whether the records of counted events are to be written.
+    pub(super) fn is_due(&self, now: Timestamp) -> bool {
+        // After a change of the clock, they do not wait for the time at which they began.
+        let is_old = now.distance(self.began) >= MERGE_FOR;
+        !self.events.is_empty() && (is_old || self.events.len() >= MERGE_MAX)
+    }
+
+    /// The records of all counted events. Forgets which events were equal.
+    pub(super) fn take(&mut self, encode: impl Fn(&AuditEvent) -> Vec<u8>) -> Vec<SpoolLine> {
+        let merged = std::mem::take(&mut self.events).into_values().filter_map(|equal| equal.merged);
+        let mut lines = Vec::new();
+        for merged in merged {
+            let bytes = merged.line(&encode);
+            self.bytes_of(&merged.last).add(merged.client, bytes.len());
+            lines.push(SpoolLine { at: merged.last.at(), bytes });
+        }
+        lines.sort_unstable_by_key(|line| line.at);
+        lines
+    }
+
+    fn bytes_of(&mut self, event: &AuditEvent) -> &mut DailyBytes {
+        &mut self.bytes[usize::from(matches!(event, AuditEvent::Change(_)))][usize::from(event.is_signed_in())]
+    }
+}
+
+impl MergedEvents {
+    fn new(event: AuditEvent, client: u64, detail: Detail) -> Self {
+        Self { count: 1, bytes: event.bytes(), first_at: event.at(), last: event, client, detail }
+    }
+
+    fn add(&mut self, event: AuditEvent) {
+        self.count += 1;
+        self.bytes += event.bytes();
+        self.last = event;
+    }
+
+    /// The record of the last event, with the number of all, and without what differs between them.
+    fn line(&self, encode: impl Fn(&AuditEvent) -> Vec<u8>) -> Vec<u8> {
+        let line = encode(&self.last);
+        let Ok(mut record) = serde_json::from_slice::<Record>(&line) else { return line };
+        record.count = Some(self.count);
+        record.first_at = Some(iso8601::format(self.first_at));
+        let several = || SEVERAL.to_owned();
+        match &mut record.body {
+            RecordBody::Pull(pull) => {
+                pull.bytes = self.bytes;
+                pull.is_partial = false;
+                if self.detail != Detail::Full {
+                    pull.reference = several();
+                    pull.digest = None;
+                }
+                if self.detail == Detail::Client {
+                    pull.image = several();
+                }
+            }
+            RecordBody::Change(change) => {
+                if self.detail != Detail::Full {
+                    change.object.id = None;
+                    change.object.name = Some(several());
+                    change.rules = None;
+                }
+                if self.detail == Detail::Client {
+                    change.action = several();
+                    change.object.kind = several();
+                }
+            }
+        }
+        record.encode()
+    }
+}
+
+/// A client is a principal at an address: tokens are often shared, and so are the addresses of proxies.
+fn client_hash(event: &AuditEvent) -> u64 {
+    let seeded = SeededHasher::default();
+    match event {
+        AuditEvent::Pull(record) => {
+            let principal = record.pull.principal.name();
+            let network = ClientNetwork::from(record.pull.client);
+            seeded.hash_one((principal.kind, principal.token, principal.account, network))
+        }
+        AuditEvent::Change(record) => seeded.hash_one((
+            &record.principal.kind,
+            record.principal.id,
+            record.principal.subject.as_ref().unwrap_or(&record.principal.name),
+        )),
+    }
+}
+
+/// Events with the same hash can be merged. The hash is seeded, so that no client can cause a collision.
+fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
+    let seeded = SeededHasher::default();
+    let is_full = detail == Detail::Full;
+    // At the lowest detail, a client without a token is left out of the hash, so that new addresses add no records.
+    let client = (detail != Detail::Client || event.is_signed_in()).then_some(client);
+    match event {
+        AuditEvent::Pull(record) => {
+            let pull = &record.pull;
+            let outcome = &record.outcome;
+            let repository = (detail != Detail::Client).then_some(&pull.repository);
+            let request = (pull.principal.name().name, pull.client, &pull.reference, pull.operation, &pull.method);
+            let response = (outcome.status, outcome.cache, outcome.upstream, &outcome.digest, &outcome.error);
+            // The parts of a long download stay separate.
+            let part = record.is_partial.then_some(&pull.request);
+            seeded.hash_one((client, detail, pull.registry, repository, is_full.then_some((request, response, part))))
+        }
+        AuditEvent::Change(record) => {
+            let action = (detail != Detail::Client).then_some(&record.action);
+            let object = (&record.object.kind, record.object.id, &record.object.name);
+            let all = is_full.then_some((object, &record.fields, &record.rules, &record.outcome));
+            seeded.hash_one((client, detail, record.group, action, all))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Method;
+
+    use super::*;
+    use crate::audit::record::{AuditedPull, PullRecord, ResolvedNames};
+    use crate::audit::tests::{NOON, audited_pull, change, outcome};
+
+    const DAILY_MAX: u64 = 1_000_000;
+
+    /// A pull that ends `at` milliseconds after noon.
+    fn pull(image: &str, client: &str, at: u64) -> AuditEvent {
+        let pull = AuditedPull { client: client.parse().unwrap(), ..audited_pull(image, Method::GET) };
+        let at = NOON.after(Duration::from_millis(at));
+        let outcome = outcome(200, "hit");
+        AuditEvent::Pull(Box::new(PullRecord {
+            pull,
+            outcome,
+            at,
+            bytes: 5,
+            duration: Duration::ZERO,
+            is_partial: false,
+        }))
+    }
+
+    fn encode(event: &AuditEvent) -> Vec<u8> {
+        match event {
+            AuditEvent::Pull(pull) => pull.line("gw", ResolvedNames::default()),
+            AuditEvent::Change(change) => change.clone().line("gw").encode(),
+        }
+    }
+
+    /// The image and the count of each record.
+    fn images(lines: &[SpoolLine]) -> Vec<(String, u64)> {
+        let record = |line: &SpoolLine| serde_json::from_slice::<Record>(&line.bytes).unwrap();
+        let image = |record: Record| match record.body {
+            RecordBody::Pull(pull) => (format!("{}:{}", pull.image, pull.reference), record.count.unwrap_or(1)),
+            RecordBody::Change(change) => (change.action, record.count.unwrap_or(1)),
+        };
+        lines.iter().map(record).map(image).collect()
+    }
+
+    #[test]
+    fn counted_events_are_due_after_a_minute() {
+        let mut merger = EventMerger::default();
+        let written = (0..30_000).filter(|at| merger.add(pull("a/b:1", "10.0.0.1", *at), DAILY_MAX, encode).is_some());
+        assert_eq!(written.count(), EQUAL_RECORDS as usize);
+        assert!(!merger.is_due(NOON.after(Duration::from_millis(59_999))) && merger.is_due(NOON.after(MERGE_FOR)));
+        let lines = merger.take(encode);
+        let record: Record = serde_json::from_slice(&lines[0].bytes).unwrap();
+        assert_eq!(images(&lines), [("a/b:1".to_owned(), 29_990)]);
+        assert_eq!(
+            (&*record.at, record.first_at.as_deref()),
+            ("2026-11-27T12:00:29.999Z", Some("2026-11-27T12:00:00.010Z"))
+        );
+        assert!(!merger.is_due(NOON.after(MERGE_FOR)), "nothing is left");
+        assert!(merger.add(pull("a/b:1", "10.0.0.1", 60_000), DAILY_MAX, encode).is_some());
+    }
+
+    #[test]
+    fn a_client_that_invents_names_leaves_room_for_others() {
+        let mut merger = EventMerger::default();
+        let mut lines = Vec::new();
+        for number in 0..100_000 {
+            // A host can use any address of its network.
+            let client = format!("2001:db8::{:x}", number % 1000);
+            lines.extend(merger.add(pull(&format!("a/b:{number}"), &client, 0), DAILY_MAX, encode));
+        }
+        assert_eq!(images(&lines[lines.len() - 1..]), [("a/b:*".to_owned(), 1)]);
+        for number in 0..100_000 {
+            lines.extend(merger.add(pull(&format!("a/b{number}:1"), "2001:db8::1", 0), DAILY_MAX, encode));
+        }
+        assert_eq!(images(&lines[lines.len() - 1..]), [("*:*".to_owned(), 1)]);
+        let other = merger.add(pull("secret/app:1", "10.0.0.1", 0), DAILY_MAX, encode);
+        assert_eq!(images(&[other.expect("another client has its own record")]), [("secret/app:1".to_owned(), 1)]);
+        let changed = merger.add(AuditEvent::Change(Box::new(change(NOON, "x", ("x", 1), 1))), DAILY_MAX, encode);
+        assert_eq!(images(&[changed.expect("changes have their own limit")]), [("x".to_owned(), 1)]);
+        lines.extend(merger.take(encode));
+        let all: u64 = images(&lines).iter().map(|(_, count)| count).sum();
+        assert_eq!(all, 200_000, "each pull is counted");
+        assert!(lines.iter().map(|line| line.bytes.len() as u64).sum::<u64>() < DAILY_MAX / 2 + 2000);
+        let tomorrow = merger.add(pull("a/b:1", "2001:db8::1", 24 * 3_600_000), DAILY_MAX, encode);
+        assert_eq!(images(&[tomorrow.expect("a new day has space")]), [("a/b:1".to_owned(), 1)]);
+    }
+
+    #[test]
+    fn repeated_changes_are_counted_too() {
+        let mut merger = EventMerger::default();
+        let change = |object| AuditEvent::Change(Box::new(change(NOON, "upstream.update", ("upstream", object), 1)));
+        let written = (0..1000).filter(|_| merger.add(change(1), DAILY_MAX, encode).is_some()).count();
+        assert_eq!(written, EQUAL_RECORDS as usize);
+        assert!(merger.add(change(2), DAILY_MAX, encode).is_some());
+        assert_eq!(images(&merger.take(encode)), [("upstream.update".to_owned(), 990)]);
+    }
+
+    #[test]
+    fn anonymous_pulls_from_many_addresses_take_few_records_and_leave_those_of_tokens_exact() {
+        let mut merger = EventMerger::default();
+        let anonymous = |number: u32| {
+            let mut event = pull("a/b:1", &std::net::Ipv4Addr::from(number).to_string(), 0);
+            if let AuditEvent::Pull(record) = &mut event {
+                record.pull.principal = roadstead_access::authentication::Principal::Anonymous;
+            }
+            event
+        };
+        let written = (0..10_000).filter_map(|number| merger.add(anonymous(number), DAILY_MAX, encode)).count();
+        let of_token = merger.add(pull("a/b:1", "10.0.0.1", 0), DAILY_MAX, encode);
+        assert_eq!(images(of_token.as_slice()), [("a/b:1".to_owned(), 1)]);
+        assert!(written < 5000, "{written}");
+    }
+}

@@ -1,0 +1,123 @@
+//! Deletes the oldest days of the log: those past the retention time, and more if the log is too large.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::HeaderValue;
+use roadstead_api::{ObjectLine, PrincipalLine};
+use roadstead_base::metrics::AuditMetrics;
+use roadstead_base::reference_clock::ReferenceClock;
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_storage::error::StorageError;
+use roadstead_storage::object::{Segment, Segments};
+use tracing::warn;
+
+use super::log::AuditLog;
+use super::record::ChangeRecord;
+use super::space_limit::{AuditSpace, stored_size};
+use super::spool::first_record_at;
+
+/// Concurrent deletions. A bucket takes some 50 ms for each.
+const DELETIONS: usize = 16;
+
+/// Keeps the log of a region within its limit. Only one gateway of the region should use it at a time.
+pub struct AuditRetention {
+    pub segments: Segments,
+    pub space: Arc<AuditSpace>,
+    pub log: Arc<AuditLog>,
+    pub clock: Arc<ReferenceClock>,
+    pub metrics: AuditMetrics,
+}
+
+/// The sizes of the days, so that only the last two are listed again.
+#[derive(Debug, Default)]
+pub struct StoredDays(BTreeMap<Day, u64>);
+
+fn size(segments: &[Segment]) -> u64 {
+    segments.iter().map(|segment| stored_size(segment.size)).sum()
+}
+
+impl AuditRetention {
+    /// Deletes the oldest files until the log is within its limit. A day is deleted as a whole, except today.
+    ///
+    /// # Errors
+    /// If the object store is unavailable. The next call continues.
+    pub async fn apply(&self, days: &mut StoredDays) -> Result<(), StorageError> {
+        let today = Day::of(self.clock.now());
+        let limit = self.space.limit();
+        self.measure(today, days).await?;
+        let mut stored: u64 = days.0.values().sum();
+        let oldest = Day::of(self.clock.confirmed().unwrap_or_default()).before(limits::AUDIT_KEPT_DAYS);
+        // Days of a clock that was ahead would outlast all others. If space is short, they go first.
+        let is_future = |day: Day| self.clock.confirmed().is_some() && day > today.after(1);
+        let mut in_order: Vec<_> = days.0.iter_mut().collect();
+        in_order.sort_by_cached_key(|(day, _)| (**day >= oldest, !is_future(**day)));
+        for (&day, bytes) in in_order {
+            let is_expired = day < oldest;
+            if !is_expired && stored <= limit {
+                break;
+            }
+            // The folder of a deleted day may stay.
+            if *bytes == 0 {
+                continue;
+            }
+            let mut segments = self.segments.of_day(day).await?;
+            if day >= today {
+                segments.sort_unstable_by_key(|segment| first_record_at(&segment.name));
+                let mut rest = stored;
+                let is_excess = |segment: &Segment| {
+                    let is_excess = rest > limit;
+                    rest = rest.saturating_sub(stored_size(segment.size));
+                    is_excess
+                };
+                segments = segments.into_iter().take_while(is_excess).collect();
+            }
+            let deleted = size(&segments);
+            self.delete(segments).await?;
+            *bytes = bytes.saturating_sub(deleted);
+            stored = stored.saturating_sub(deleted);
+            if !is_expired {
+                self.record_deletion(day, limit).await;
+            }
+        }
+        self.space.set_stored(stored);
+        self.metrics.space(stored, limit);
+        Ok(())
+    }
+
+    async fn measure(&self, today: Day, days: &mut StoredDays) -> Result<(), StorageError> {
+        let stored = self.segments.days().await?;
+        days.0.retain(|day, _| stored.contains(day));
+        for day in stored {
+            // Files of yesterday may still arrive.
+            if day >= today.before(1) || !days.0.contains_key(&day) {
+                days.0.insert(day, size(&self.segments.of_day(day).await?));
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, segments: Vec<Segment>) -> Result<(), StorageError> {
+        let deletions = futures::stream::iter(segments).map(async |segment| self.segments.delete(&segment.name).await);
+        deletions.buffer_unordered(DELETIONS).try_collect().await
+    }
+
+    /// Records the deletion in the audit log itself, where a query through any gateway finds it.
+    async fn record_deletion(&self, day: Day, limit: u64) {
+        warn!(%day, limit, "the audit log has reached its part of the storage space: its oldest records were deleted");
+        let record = ChangeRecord {
+            at: self.clock.now(),
+            request: HeaderValue::from_static("-"),
+            principal: PrincipalLine::system(),
+            group: None,
+            action: "audit_log.delete_day".to_owned(),
+            object: ObjectLine { kind: "audit_log".to_owned(), id: None, name: Some(day.to_string()) },
+            fields: Vec::new(),
+            rules: None,
+            outcome: format!("ok: the log takes more than {limit} bytes"),
+        };
+        self.log.change(record).await;
+    }
+}

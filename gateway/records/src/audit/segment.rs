@@ -1,0 +1,119 @@
+//! The format of a stored file of the audit log: lines of JSON, compressed with gzip. The comment in the header is an
+//! HMAC of the file's name and lines, so that a file that was changed, renamed or forged in the bucket is noticed.
+
+use std::io::{Read as _, Write as _};
+use std::sync::Arc;
+
+use flate2::bufread::GzDecoder;
+use flate2::{Compression, GzBuilder};
+use ring::hmac;
+use roadstead_base::secrets::encryption::Keyring;
+use roadstead_proto::image::digest::{decode_hex, encode_hex};
+use roadstead_proto::limits;
+use roadstead_storage::object::SegmentName;
+
+const PURPOSE: &str = "roadstead audit log v1";
+/// Stands before the HMAC in the comment.
+const SCHEME: &str = "hmac-sha256=";
+/// Most bytes of a decompressed file: the last line may exceed the limit of the writer.
+pub(super) const SEGMENT_READ_MAX: u64 = 2 * limits::AUDIT_SEGMENT_BYTES;
+
+/// Encodes and verifies files of the audit log. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct SegmentFormat {
+    /// The current key, then those from before a key rotation.
+    keys: Arc<[hmac::Key]>,
+}
+
+/// The content of a file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DecodedSegment {
+    pub(super) lines: Vec<u8>,
+    /// Whether a gateway of this cluster wrote exactly these lines under this name.
+    pub(super) is_verified: bool,
+}
+
+/// Each file has a key of its own, so that the content of one is not valid under the name of another.
+fn file_key(key: &hmac::Key, name: &SegmentName) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(key, name.to_string().as_bytes()).as_ref())
+}
+
+impl SegmentFormat {
+    pub fn new(keyring: &Keyring) -> Self {
+        Self { keys: keyring.derived(PURPOSE).iter().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key)).collect() }
+    }
+
+    pub(super) fn encode(&self, name: &SegmentName, lines: &[u8]) -> std::io::Result<Vec<u8>> {
+        let comment = format!("{SCHEME}{}", encode_hex(hmac::sign(&file_key(&self.keys[0], name), lines).as_ref()));
+        // A higher level costs three times as much for a tenth less.
+        let mut file = GzBuilder::new().comment(comment).write(Vec::new(), Compression::fast());
+        file.write_all(lines)?;
+        file.finish()
+    }
+
+    /// Decodes a file as far as it is readable.
+    pub(super) fn decode(&self, name: &SegmentName, file: &[u8]) -> DecodedSegment {
+        let mut lines = Vec::new();
+        let mut decoder = GzDecoder::new(file);
+        let is_whole = decoder.by_ref().take(SEGMENT_READ_MAX).read_to_end(&mut lines).is_ok();
+        let comment = decoder.header().and_then(|header| header.comment()).unwrap_or_default();
+        let tag = std::str::from_utf8(comment).ok().and_then(|text| decode_hex(text.strip_prefix(SCHEME)?));
+        // `zcat` would also print what follows.
+        let is_verified = is_whole
+            && decoder.get_ref().is_empty()
+            && tag.is_some_and(|tag| {
+                self.keys.iter().any(|key| hmac::verify(&file_key(key, name), &lines, &tag).is_ok())
+            });
+        DecodedSegment { lines, is_verified }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::day::Day;
+
+    use super::*;
+
+    const LINES: &[u8] = b"{\"at\":1}\n{\"at\":2}\n";
+
+    fn name(file: &str) -> SegmentName {
+        SegmentName::new(Day(1), file).unwrap()
+    }
+
+    #[test]
+    fn only_unchanged_files_of_the_cluster_are_verified() {
+        let keyring = Keyring::generate().unwrap();
+        let other = Keyring::generate().unwrap();
+        let format = SegmentFormat::new(&keyring);
+        let name = name("gw-1-1.jsonl.gz");
+        let file = format.encode(&name, LINES).unwrap();
+        assert_eq!(format.decode(&name, &file), DecodedSegment { lines: LINES.to_vec(), is_verified: true });
+        let rotated = Keyring::from_hex(&format!("{} {}", other.to_hex().expose(), keyring.to_hex().expose())).unwrap();
+        assert!(SegmentFormat::new(&rotated).decode(&name, &file).is_verified, "the former key is still known");
+
+        let others = SegmentFormat::new(&other).encode(&name, LINES).unwrap();
+        let appended = [file.clone(), others.clone()].concat();
+        let renamed = self::name("gw-1-2.jsonl.gz");
+        let cut = &file[..file.len() - 9];
+        let moved = SegmentName::new(Day(2), name.file()).unwrap();
+        for (name, file, text) in [
+            (&name, &*others, "another key"),
+            (&name, &*appended, "more lines"),
+            (&renamed, &*file, "another name"),
+            (&moved, &*file, "another day"),
+            (&name, cut, "the end is missing"),
+            (&name, LINES, "not compressed"),
+        ] {
+            assert!(!format.decode(name, file).is_verified, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_small_file_does_not_fill_the_memory() {
+        let format = SegmentFormat::new(&Keyring::generate().unwrap());
+        let name = name("gw-1-1.jsonl.gz");
+        let file = format.encode(&name, &vec![b' '; 3 * SEGMENT_READ_MAX as usize]).unwrap();
+        let decoded = format.decode(&name, &file);
+        assert_eq!((decoded.lines.len() as u64, decoded.is_verified), (SEGMENT_READ_MAX, false));
+    }
+}

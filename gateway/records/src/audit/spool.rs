@@ -1,0 +1,258 @@
+//! Audit records on the local disk that are not in the object store yet: one active file and the closed ones. Blocks.
+//!
+//! A file has the name of the segment that it becomes, after its day, and is compressed when it is uploaded. The active file of a killed process counts as
+//! closed for the next process. Its last line may be torn; readers skip such a line.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::object::SegmentName;
+
+/// The name of the active file, which must not be uploaded or removed.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ActiveSegment(Arc<Mutex<Option<SegmentName>>>);
+
+impl ActiveSegment {
+    fn set(&self, name: Option<SegmentName>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = name;
+    }
+
+    fn name(&self) -> Option<SegmentName> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Appends lines to the active file of the spool.
+#[derive(Debug)]
+pub(super) struct AuditSpool {
+    dir: PathBuf,
+    gateway: String,
+    sequence: u64,
+    floor: FreeSpaceFloor,
+    active: ActiveSegment,
+    open: Option<ActiveSpoolFile>,
+    /// Whether a file was closed that the uploader was not notified of.
+    has_closed: bool,
+}
+
+#[derive(Debug)]
+struct ActiveSpoolFile {
+    file: File,
+    day: Day,
+    first: Timestamp,
+    bytes: u64,
+    is_synced: bool,
+}
+
+/// An encoded record and its time.
+#[derive(Debug, Clone)]
+pub(super) struct SpoolLine {
+    pub(super) at: Timestamp,
+    pub(super) bytes: Vec<u8>,
+}
+
+impl AuditSpool {
+    /// Opens the spool in a directory, which is created. File numbers begin at `sequence`, which should be random so
+    /// that the numbers of two processes differ.
+    pub(super) fn open(dir: PathBuf, gateway: &str, sequence: u64, floor: FreeSpaceFloor) -> io::Result<Self> {
+        fs::create_dir_all(&dir)?;
+        let gateway = sanitize(gateway);
+        Ok(Self { dir, gateway, sequence, floor, active: ActiveSegment::default(), open: None, has_closed: false })
+    }
+
+    pub(super) fn active(&self) -> ActiveSegment {
+        self.active.clone()
+    }
+
+    /// Appends lines. Returns how many were written, and the error that stopped it.
+    pub(super) fn append(&mut self, lines: &[SpoolLine]) -> (usize, Option<io::Error>) {
+        let mut written = 0;
+        while written < lines.len() {
+            match self.append_some(&lines[written..]) {
+                Ok(count) => written += count,
+                Err(error) => {
+                    // The last line may be torn, so the following lines go into another file.
+                    self.close();
+                    return (written, Some(error));
+                }
+            }
+        }
+        (written, None)
+    }
+
+    /// Appends as many lines as fit into one file, at least one.
+    fn append_some(&mut self, lines: &[SpoolLine]) -> io::Result<usize> {
+        let day = Day::of(lines[0].at);
+        let at = lines[0].at;
+        if self.open.as_ref().is_some_and(|open| open.day != day || !open.has_room_for(&lines[0])) {
+            self.close();
+        }
+        let open = match &mut self.open {
+            Some(open) => open,
+            none => none.insert(create(&self.dir, &self.gateway, &mut self.sequence, &self.active, day, at)?),
+        };
+        let mut batch = Vec::new();
+        let mut count = 0;
+        for line in lines {
+            let belongs_to_file = Day::of(line.at) == day && (count == 0 || open.has_room_for(line));
+            if !belongs_to_file {
+                break;
+            }
+            open.bytes += line.bytes.len() as u64;
+            batch.extend_from_slice(&line.bytes);
+            count += 1;
+        }
+        open.is_synced = false;
+        self.floor.admit(&open.file, batch.len() as u64)?;
+        open.file.write_all(&batch)?;
+        Ok(count)
+    }
+
+    /// Whether the active file is old enough to be closed, or the clock was set back.
+    pub(super) fn is_due(&self, now: Timestamp) -> bool {
+        self.open.as_ref().is_some_and(|open| now.distance(open.first) >= limits::AUDIT_SEGMENT_AGE)
+    }
+
+    /// Whether there is no work at `now`: nothing to sync, close or upload.
+    pub(super) fn is_idle(&self, now: Timestamp) -> bool {
+        let is_synced = self.open.as_ref().is_none_or(|open| open.is_synced);
+        is_synced && !self.is_due(now) && !self.has_closed
+    }
+
+    /// Whether a file was closed since the previous call.
+    pub(super) fn take_closed(&mut self) -> bool {
+        std::mem::take(&mut self.has_closed)
+    }
+
+    /// Syncs written lines to the disk.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        match &mut self.open {
+            Some(open) if !open.is_synced => {
+                open.is_synced = true;
+                open.file.sync_data()
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Closes the active file.
+    pub(super) fn close(&mut self) {
+        if let Some(open) = self.open.take() {
+            // The file can be uploaded and read without the sync. A power failure before it loses no more than the last
+            // second.
+            let _ = open.file.sync_data();
+            self.active.set(None);
+            self.has_closed = true;
+        }
+    }
+}
+
+impl ActiveSpoolFile {
+    fn has_room_for(&self, line: &SpoolLine) -> bool {
+        let is_small = self.bytes + line.bytes.len() as u64 <= limits::AUDIT_SEGMENT_BYTES;
+        // Readers rely on this: all records of a file are within `limits::AUDIT_SEGMENT_AGE` of its first.
+        self.bytes == 0 || (is_small && line.at.since(self.first) < limits::AUDIT_SEGMENT_AGE)
+    }
+}
+
+fn create(
+    dir: &Path,
+    gateway: &str,
+    sequence: &mut u64,
+    active: &ActiveSegment,
+    day: Day,
+    first: Timestamp,
+) -> io::Result<ActiveSpoolFile> {
+    let number = sequence.wrapping_add(1);
+    let name = SegmentName::new(day, format!("{gateway}-{:015}-{number:016x}.jsonl{COMPRESSED}", first.0));
+    let name = name.ok_or_else(|| io::Error::other("the name of a segment is invalid"))?;
+    let path = path_of(dir, &name);
+    // Set before the file is created, so that no reader takes it for a closed file.
+    active.set(Some(name));
+    let file = File::create_new(path).inspect_err(|_| active.set(None))?;
+    // The files of a process are numbered without gaps, so that a deleted one is missed.
+    *sequence = number;
+    File::open(dir)?.sync_all()?;
+    Ok(ActiveSpoolFile { file, day, first, bytes: 0, is_synced: true })
+}
+
+/// Replaces the characters of a gateway's name that are not allowed in a file name.
+fn sanitize(gateway: &str) -> String {
+    let allowed = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
+    let text: String = gateway.chars().take(100).map(|char| if allowed(char) { char } else { '_' }).collect();
+    if text.is_empty() || text.starts_with('.') { format!("gateway{text}") } else { text }
+}
+
+/// The time of the first record of a segment, parsed from its name.
+pub(super) fn first_record_at(name: &SegmentName) -> Option<Timestamp> {
+    name.file().rsplit('-').nth(1)?.parse().ok().map(Timestamp)
+}
+
+/// Ends the name of a segment. The file of the spool has the same name without it.
+const COMPRESSED: &str = ".gz";
+
+fn path_of(dir: &Path, name: &SegmentName) -> PathBuf {
+    dir.join(format!("{}.{}", name.day(), name.file().trim_end_matches(COMPRESSED)))
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct SpoolFile {
+    pub(super) name: SegmentName,
+    pub(super) path: PathBuf,
+    pub(super) size: u64,
+}
+
+/// Lists the files of the spool, oldest first. Files with other names are ignored.
+pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
+    let mut spool_files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let file = entry.file_name();
+        let parsed = file.to_str().and_then(|text| {
+            let (day, file) = text.split_once('.')?;
+            SegmentName::new(day.parse().ok()?, format!("{file}{COMPRESSED}"))
+                .filter(|name| first_record_at(name).is_some())
+        });
+        // A file without metadata was just uploaded and removed.
+        if let (Some(name), Ok(meta)) = (parsed, entry.metadata()) {
+            spool_files.push(SpoolFile { name, path: entry.path(), size: meta.len() });
+        }
+    }
+    spool_files.sort_unstable_by_key(|file| (first_record_at(&file.name), file.name.clone()));
+    Ok(spool_files)
+}
+
+pub(super) fn closed_files(dir: &Path, active: &ActiveSegment) -> io::Result<Vec<SpoolFile>> {
+    // The name is read before the files are listed: a file that is closed in between is found by the next call.
+    let name = active.name();
+    let mut spool_files = files(dir)?;
+    spool_files.retain(|file| Some(&file.name) != name.as_ref() && Some(&file.name) != active.name().as_ref());
+    Ok(spool_files)
+}
+
+/// Removes the oldest files until the rest takes at most `max_bytes` bytes. Returns how many records were lost.
+pub(super) fn limit_size(files: &mut Vec<SpoolFile>, max_bytes: u64) -> u64 {
+    let mut lost = 0;
+    let mut total: u64 = files.iter().map(|file| file.size).sum();
+    let mut removed = HashSet::new();
+    for file in files.iter() {
+        if total <= max_bytes {
+            break;
+        }
+        let lines = fs::read(&file.path).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count());
+        if fs::remove_file(&file.path).is_ok() {
+            lost += lines as u64;
+        }
+        total -= file.size;
+        removed.insert(file.name.clone());
+    }
+    files.retain(|file| !removed.contains(&file.name));
+    lost
+}

@@ -1,0 +1,91 @@
+//! The last lines of a file of the audit log, and how new the records before them are.
+//!
+//! Lines are only roughly in the order of their times, so the last lines alone do not show that the others are older.
+
+use roadstead_api::{Record, iso8601};
+use roadstead_proto::time::Timestamp;
+
+use super::segment::DecodedSegment;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct SegmentTail {
+    /// All lines of the file if `offset` is 0. The last one may be incomplete.
+    pub(super) lines: Vec<u8>,
+    pub(super) offset: usize,
+    pub(super) is_verified: bool,
+    /// The time of the newest record before `offset`.
+    pub(super) earlier_record: Option<Timestamp>,
+    /// The same for records of changes.
+    pub(super) earlier_change: Option<Timestamp>,
+}
+
+impl From<DecodedSegment> for SegmentTail {
+    fn from(DecodedSegment { lines, is_verified }: DecodedSegment) -> Self {
+        Self { lines, is_verified, ..Self::default() }
+    }
+}
+
+impl SegmentTail {
+    /// The length of the file.
+    pub(super) fn end(&self) -> u64 {
+        (self.offset + self.lines.len()) as u64
+    }
+
+    /// Each line with its position in the file, the last one first.
+    pub(super) fn lines_backwards(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        self.lines.rsplit(is_line_break).scan(self.offset + self.lines.len(), |end, line| {
+            let start = *end - line.len();
+            *end = start.saturating_sub(1);
+            Some((start, line))
+        })
+    }
+
+    /// Keeps the last `bytes`, from the beginning of a line.
+    pub(super) fn shortened(&self, bytes: usize) -> Self {
+        let excess = &self.lines[..self.lines.len().saturating_sub(bytes)];
+        let (earlier, kept) = self.lines.split_at(excess.iter().rposition(is_line_break).map_or(0, |at| at + 1));
+        let mut tail = Self { lines: kept.to_vec(), offset: self.offset + earlier.len(), ..*self };
+        for line in earlier.split(is_line_break) {
+            let at = time_of(line);
+            tail.earlier_record = tail.earlier_record.max(at);
+            if !is_pull(line) {
+                tail.earlier_change = tail.earlier_change.max(at);
+            }
+        }
+        tail
+    }
+}
+
+fn is_line_break(byte: &u8) -> bool {
+    *byte == b'\n'
+}
+
+/// The time of a record. Gateways write it first, so the rest of the line is usually not parsed.
+pub(super) fn time_of(line: &[u8]) -> Option<Timestamp> {
+    let Some(rest) = line.strip_prefix(br#"{"at":""#) else {
+        return serde_json::from_slice::<Record>(line).ok()?.time();
+    };
+    iso8601::parse(std::str::from_utf8(rest.split(|byte| *byte == b'"').next()?).ok()?)
+}
+
+/// Whether the line is certainly that of a pull. Within a value, the quotes would be escaped.
+pub(super) fn is_pull(line: &[u8]) -> bool {
+    std::str::from_utf8(line).is_ok_and(|line| line.contains(r#""kind":"pull""#))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tail_knows_the_newest_record_and_change_before_it() {
+        let line = |at, kind| format!("{{\"at\":\"{}\",\"kind\":\"{kind}\"}}\n", iso8601::format(Timestamp(at)));
+        let lines = [line(2, "change"), line(5, "pull"), line(1, "pull"), "{\"at".to_owned()];
+        let whole = SegmentTail { lines: lines.concat().into_bytes(), ..SegmentTail::default() };
+        let tail = whole.shortened(10);
+        assert_eq!((tail.earlier_record, tail.earlier_change), (Some(Timestamp(5)), Some(Timestamp(2))));
+        assert_eq!((tail.end(), tail.lines_backwards().count()), (whole.end(), 2));
+        assert!(tail.lines_backwards().eq(whole.lines_backwards().take(2)));
+        assert_eq!(tail.shortened(0).lines, b"{\"at", "the rest of an incomplete line may follow");
+    }
+}

@@ -1,0 +1,270 @@
+//! Writes audit records into the spool, in one background task.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_base::metrics::AuditMetrics;
+use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::offload::offload;
+use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::object::Segments;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::log::{AuditEvent, AuditLog};
+use super::read::AuditReader;
+use super::record::{PullRecord, ResolvedNames};
+use super::repeated_events::EventMerger;
+use super::segment::SegmentFormat;
+use super::space_limit::AuditSpace;
+use super::spool::{AuditSpool, SpoolLine};
+use super::upload::Uploader;
+
+/// How long records gather in the queue after a write, so that a busy gateway writes them in batches. The queue has
+/// room for 800,000 pulls a second. A killed process loses the records of this time.
+const AUDIT_GATHER: Duration = Duration::from_millis(20);
+/// How often records are synced to the disk. A power failure loses the records of this time.
+const AUDIT_SYNC_EVERY: Duration = Duration::from_secs(1);
+
+/// Records taken from the queue at a time.
+const BATCH: usize = 1024;
+
+#[derive(Debug, Clone)]
+pub struct AuditStorage {
+    /// The directory of the spool. No other gateway may use it.
+    pub dir: PathBuf,
+    /// The name of this gateway in records and file names.
+    pub gateway: String,
+    pub segments: Segments,
+    pub format: SegmentFormat,
+    pub space: Arc<AuditSpace>,
+    /// The first number of the spool's files. Random, so that no two processes use the same numbers.
+    pub sequence: u64,
+    /// Records are dropped below this floor, so that the metadata keeps its room on the disk.
+    pub floor: FreeSpaceFloor,
+}
+
+/// Sees every recorded request for a manifest or blob, also those that the log merges into one record. It runs in the task of the
+/// writer, so a pull takes no lock for it.
+pub trait RequestObserver: Send + Sync {
+    /// `records` are in the order in which the requests ended.
+    fn observe(&mut self, records: &[&PullRecord], snapshot: &Snapshot);
+}
+
+/// The background tasks of the audit log.
+pub struct AuditTasks {
+    pub(super) writer: AuditWriter,
+    pub(super) events: mpsc::Receiver<AuditEvent>,
+    pub(super) uploader: Uploader,
+}
+
+/// A full disk refuses every record. A metric counts those that are lost.
+static UNWRITTEN: LogLimit = LogLimit::new();
+
+/// Encodes records and appends them to the spool.
+pub(super) struct AuditWriter {
+    /// `None` only while a blocking task writes to it.
+    spool: Option<AuditSpool>,
+    merger: EventMerger,
+    space: Arc<AuditSpace>,
+    gateway: String,
+    observer: Box<dyn RequestObserver>,
+    snapshots: Arc<Snapshots>,
+    clock: Arc<dyn Clock>,
+    metrics: AuditMetrics,
+    segment_closed: Arc<Notify>,
+}
+
+/// Opens the audit log of a gateway. Returns the log, its background tasks and its reader.
+///
+/// # Errors
+/// If the directory of the spool cannot be created.
+pub fn open(
+    storage: AuditStorage,
+    observer: Box<dyn RequestObserver>,
+    snapshots: Arc<Snapshots>,
+    clock: Arc<dyn Clock>,
+    metrics: AuditMetrics,
+) -> std::io::Result<(Arc<AuditLog>, AuditTasks, AuditReader)> {
+    let AuditStorage { dir, gateway, segments, format, space, sequence, floor } = storage;
+    let spool = AuditSpool::open(dir.clone(), &gateway, sequence, floor)?;
+    let (log, events) = AuditLog::new(Arc::clone(&clock), metrics.clone());
+    let segment_closed = Arc::new(Notify::new());
+    let reader = AuditReader::new(dir.clone(), segments.clone(), format.clone(), metrics.clone());
+    let uploader = Uploader {
+        dir,
+        active: spool.active(),
+        segments,
+        format,
+        space: Arc::clone(&space),
+        metrics: metrics.clone(),
+        segment_closed: Arc::clone(&segment_closed),
+    };
+    let spool = Some(spool);
+    let merger = EventMerger::default();
+    let writer = AuditWriter { spool, merger, space, gateway, observer, snapshots, clock, metrics, segment_closed };
+    Ok((Arc::new(log), AuditTasks { writer, events, uploader }, reader))
+}
+
+impl AuditTasks {
+    /// Writes and uploads until `stop`, then processes what is left. Cancels `written` when the observer has seen the last record.
+    pub async fn run(self, stop: CancellationToken, written: CancellationToken) {
+        let Self { writer, events, uploader } = self;
+        let writes = async {
+            writer.run(events, stop).await;
+            written.cancel();
+        };
+        tokio::join!(writes, uploader.run(written.clone()));
+    }
+}
+
+impl AuditWriter {
+    async fn run(mut self, mut events: mpsc::Receiver<AuditEvent>, stop: CancellationToken) {
+        let mut ticks = tokio::time::interval(AUDIT_SYNC_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut batch = Vec::with_capacity(BATCH);
+        loop {
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => self.tick().await,
+                () = stop.cancelled() => break,
+                count = events.recv_many(&mut batch, BATCH) => {
+                    // All senders were dropped.
+                    if count == 0 {
+                        break;
+                    }
+                    self.write(std::mem::take(&mut batch)).await;
+                    // Without this pause, a busy gateway would wake a thread for every single record.
+                    if count < BATCH {
+                        tokio::select! {
+                            () = stop.cancelled() => break,
+                            () = tokio::time::sleep(AUDIT_GATHER) => {}
+                        }
+                    }
+                }
+            }
+        }
+        events.close();
+        while events.recv_many(&mut batch, BATCH).await > 0 {
+            self.write(std::mem::take(&mut batch)).await;
+        }
+        self.close().await;
+    }
+
+    pub(super) async fn write(&mut self, events: Vec<AuditEvent>) {
+        let pulls = events.iter().filter_map(|event| match event {
+            AuditEvent::Pull(pull) => Some(&**pull),
+            AuditEvent::Change(_) => None,
+        });
+        let snapshot = self.snapshots.current();
+        self.observer.observe(&pulls.collect::<Vec<_>>(), &snapshot);
+        let daily_max = self.space.daily_max();
+        let count = events.len();
+        let encode = |event: &AuditEvent| encode(event, &self.gateway, &snapshot);
+        let mut lines: Vec<SpoolLine> =
+            events.into_iter().filter_map(|event| self.merger.add(event, daily_max, encode)).collect();
+        self.metrics.merged((count - lines.len()) as u64);
+        if self.merger.is_due(self.clock.now()) {
+            lines.extend(self.merger.take(encode));
+        }
+        self.append(lines).await;
+    }
+
+    /// Writes the records of events that were counted until now.
+    async fn write_merged(&mut self) {
+        let snapshot = self.snapshots.current();
+        let lines = self.merger.take(|event| encode(event, &self.gateway, &snapshot));
+        self.append(lines).await;
+    }
+
+    async fn append(&mut self, lines: Vec<SpoolLine>) {
+        if lines.is_empty() {
+            return;
+        }
+        let count = lines.len() as u64;
+        let written = self.with_spool(move |spool| spool.append(&lines)).await;
+        let (written, error) = written.unwrap_or_default();
+        if let Some(error) = error
+            && UNWRITTEN.allows()
+        {
+            warn!(%error, "audit records could not be written to the spool");
+        }
+        self.metrics.recorded(written as u64);
+        if (written as u64) < count {
+            self.metrics.dropped("disk", count - written as u64);
+        }
+    }
+
+    /// Runs once a second: syncs written lines and closes the active file when it is old enough.
+    pub(super) async fn tick(&mut self) {
+        let now = self.clock.now();
+        if self.merger.is_due(now) {
+            self.write_merged().await;
+        }
+        // Otherwise an idle gateway would start a blocking task every second.
+        if self.spool.as_ref().is_some_and(|spool| spool.is_idle(now)) {
+            return;
+        }
+        let tick = self.with_spool(move |spool| {
+            let synced = spool.sync();
+            if spool.is_due(now) {
+                spool.close();
+            }
+            (spool.take_closed(), synced)
+        });
+        if let Some((has_closed, synced)) = tick.await {
+            if let Err(error) = synced {
+                warn!(%error, "the spool of the audit log could not be synced to the disk");
+            }
+            if has_closed {
+                self.segment_closed.notify_one();
+            }
+        }
+    }
+
+    /// Closes the active file and notifies the uploader.
+    pub(super) async fn close(&mut self) {
+        self.write_merged().await;
+        self.with_spool(AuditSpool::close).await;
+        self.segment_closed.notify_one();
+    }
+
+    async fn with_spool<T: Send + 'static>(
+        &mut self,
+        operation: impl FnOnce(&mut AuditSpool) -> T + Send + 'static,
+    ) -> Option<T> {
+        let mut spool = self.spool.take()?;
+        let task = offload(move || {
+            let result = operation(&mut spool);
+            (spool, result)
+        });
+        // The task fails only if the runtime is shutting down.
+        let (spool, result) = task.await.ok()?;
+        self.spool = Some(spool);
+        Some(result)
+    }
+}
+
+/// The line of a record, with its line break.
+fn encode(event: &AuditEvent, gateway: &str, snapshot: &Snapshot) -> Vec<u8> {
+    match event {
+        AuditEvent::Pull(pull) => pull.line(gateway, names(snapshot, pull)),
+        AuditEvent::Change(change) => change.clone().line(gateway).encode(),
+    }
+}
+
+fn names<'a>(snapshot: &'a Snapshot, record: &PullRecord) -> ResolvedNames<'a> {
+    let Some(view) = snapshot.registries.get(&record.pull.registry) else { return ResolvedNames::default() };
+    let upstream =
+        view.upstreams.iter().map(|view| &view.upstream).find(|upstream| Some(upstream.id) == record.outcome.upstream);
+    ResolvedNames {
+        group: Some(view.registry.group).filter(|group| record.pull.is_visible_to(*group)),
+        upstream: upstream.map(|upstream| upstream.settings.name.as_str()),
+    }
+}

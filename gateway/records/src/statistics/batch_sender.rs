@@ -1,0 +1,172 @@
+//! Sends what a gateway has gathered in memory to the metadata, in batches and with retries.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+/// How long [`BatchSender::flush`] waits. Without a quorum, a query is answered without the newest counts.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Gathers items between two sends. It has to limit its own size, because the metadata may be unavailable for long.
+pub(crate) trait Buffer: Send + 'static {
+    /// What the buffer holds, for the log.
+    const CONTENT: &'static str;
+    /// The time between two sends, unless the buffer [is due](Self::is_due) earlier.
+    const INTERVAL: Duration;
+    /// The shortest time between two sends.
+    const PAUSE: Duration = Duration::ZERO;
+    /// The time from a failed send to the next attempt.
+    const RETRY_PAUSE: Duration = Self::INTERVAL;
+
+    /// Whether the next send should not wait for the interval.
+    fn is_due(&self) -> bool {
+        false
+    }
+
+    /// Removes the items of the next send.
+    fn take_commands(&mut self) -> Vec<Command>;
+}
+
+/// Sends the content of a [`Buffer`]. A command is repeated until the metadata confirms it. A command that has timed out may have
+/// been applied nevertheless, and then counts twice.
+pub(crate) struct BatchSender<B> {
+    meta: Arc<dyn MetaStore>,
+    buffer: Mutex<B>,
+    unconfirmed: Mutex<VecDeque<Command>>,
+    /// Held during a send. The value is whether the last send has failed.
+    sending: tokio::sync::Mutex<bool>,
+    due: Notify,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Each critical section leaves a consistent value, so a poisoned lock can be used.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<B: Buffer> BatchSender<B> {
+    pub fn new(meta: Arc<dyn MetaStore>, buffer: B) -> Self {
+        let sending = tokio::sync::Mutex::new(false);
+        Self { meta, buffer: Mutex::new(buffer), unconfirmed: Mutex::default(), sending, due: Notify::new() }
+    }
+
+    /// Calls `access` with the locked buffer.
+    pub(crate) fn with_buffer<T>(&self, access: impl FnOnce(&mut B) -> T) -> T {
+        let mut buffer = lock(&self.buffer);
+        let was_due = buffer.is_due();
+        let result = access(&mut buffer);
+        if !was_due && buffer.is_due() {
+            self.send_soon();
+        }
+        result
+    }
+
+    /// The commands that have left the buffer, and that the metadata has not confirmed yet.
+    pub fn unconfirmed(&self) -> Vec<Command> {
+        lock(&self.unconfirmed).iter().cloned().collect()
+    }
+
+    /// Makes [`Self::run`] send without waiting for the interval.
+    pub fn send_soon(&self) {
+        self.due.notify_one();
+    }
+
+    /// Sends now. Returns whether the metadata has confirmed everything that was sent.
+    pub async fn send(&self) -> bool {
+        self.send_exclusively(&mut *self.sending.lock().await).await
+    }
+
+    /// Sends before a query, so that its answer includes the counts of this gateway. Does nothing after a failed send, because
+    /// each repetition of a command may count twice.
+    pub async fn flush(self: &Arc<Self>) {
+        let sender = Arc::clone(self);
+        // In a task, because a send that is cancelled with its request would be repeated too.
+        let sent = tokio::spawn(async move {
+            let mut has_failed = sender.sending.lock().await;
+            if !*has_failed {
+                sender.send_exclusively(&mut has_failed).await;
+            }
+        });
+        let _ = timeout(FLUSH_TIMEOUT, sent).await;
+    }
+
+    async fn send_exclusively(&self, has_failed: &mut bool) -> bool {
+        let sent = async {
+            // The buffer keeps adding up while earlier commands are unconfirmed, so these never accumulate.
+            self.propose_unconfirmed().await?;
+            self.with_buffer(|buffer| lock(&self.unconfirmed).extend(buffer.take_commands()));
+            self.propose_unconfirmed().await
+        };
+        let log = |error: &MetaError| debug!(%error, "{} could not be sent to the metadata: they are sent again later", B::CONTENT);
+        *has_failed = sent.await.inspect_err(log).is_err();
+        !*has_failed
+    }
+
+    async fn propose_unconfirmed(&self) -> Result<(), MetaError> {
+        let next = || lock(&self.unconfirmed).front().cloned();
+        while let Some(command) = next() {
+            self.meta.propose(command).await?;
+            lock(&self.unconfirmed).pop_front();
+        }
+        Ok(())
+    }
+
+    /// Sends until `stop`, and what is left after it.
+    pub async fn run(&self, stop: &CancellationToken) {
+        let is_due = || self.with_buffer(|buffer| buffer.is_due());
+        let wait = async |has_succeeded: bool| {
+            sleep(if has_succeeded { B::PAUSE } else { B::RETRY_PAUSE }).await;
+            if has_succeeded && !is_due() {
+                let _ = timeout(B::INTERVAL, self.due.notified()).await;
+            }
+        };
+        let mut has_succeeded = true;
+        while stop.run_until_cancelled(wait(has_succeeded)).await.is_some() {
+            has_succeeded = self.send().await;
+        }
+        while self.send().await && is_due() {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::clock::ManualClock;
+    use roadstead_proto::metadata::query::Consistency;
+    use roadstead_proto::time::Timestamp;
+    use roadstead_state::memory::InMemoryMeta;
+
+    use super::*;
+
+    /// The paths of groups to create. The metadata refuses to create one twice.
+    impl Buffer for Vec<&'static str> {
+        const CONTENT: &'static str = "groups";
+        const INTERVAL: Duration = Duration::from_secs(60);
+
+        fn take_commands(&mut self) -> Vec<Command> {
+            self.drain(..).map(|path| Command::CreateGroup(path.parse().unwrap())).collect()
+        }
+    }
+
+    #[tokio::test]
+    async fn commands_outlast_an_outage_and_are_sent_once_but_not_by_a_query() {
+        let meta = Arc::new(InMemoryMeta::new(Arc::new(ManualClock::at(Timestamp(0)))));
+        let groups = async || meta.configuration(Consistency::Local).await.unwrap().groups.len();
+        let sender = Arc::new(BatchSender::new(Arc::clone(&meta) as _, vec!["a"]));
+        meta.set_outage(true);
+        assert!(!sender.send().await);
+        sender.with_buffer(|paths| paths.push("b"));
+        assert!(!sender.send().await);
+        assert_eq!(sender.unconfirmed().len(), 1, "later items stay in the buffer");
+        meta.set_outage(false);
+        sender.flush().await;
+        assert_eq!(groups().await, 0);
+        assert!(sender.send().await && sender.send().await);
+        assert_eq!(groups().await, 2);
+    }
+}

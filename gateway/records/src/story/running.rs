@@ -1,0 +1,308 @@
+//! Follows a request to its end, and decides whether it gets a story.
+
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::CONTENT_LENGTH;
+use http::request::Parts;
+use http::{HeaderValue, Method, StatusCode};
+use http_body::{Body as _, Frame, SizeHint};
+use roadstead_access::authentication::Principal;
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::client_address::OverTls;
+use roadstead_base::telemetry::steps;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::records::story::{Cause, Step, Story};
+use roadstead_proto::trace::{Span, TRACEPARENT, Trace, TraceContext};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::store::StoryLog;
+
+/// A response is slow if its headers take this long.
+const SLOW_HEADERS: Duration = Duration::from_secs(5);
+/// A body is slow if it takes this long, at less than [`SLOW_BYTES_PER_SECOND`].
+const SLOW_BODY: Duration = Duration::from_secs(30);
+const SLOW_BYTES_PER_SECOND: u64 = 1_000_000;
+/// Longest path in a span, in bytes.
+const PATH_MAX: usize = 600;
+
+/// What a request asks for.
+pub struct StoryRequest {
+    pub id: HeaderValue,
+    pub client: IpAddr,
+    pub operation: &'static str,
+    pub registry: Option<RegistryId>,
+    pub repository: Option<RepositoryName>,
+    pub reference: Option<Reference>,
+}
+
+/// A request that has not ended. It ends when this is dropped, so that a client that gives up leaves a story too.
+pub struct RunningStory {
+    log: Arc<StoryLog>,
+    trace: Trace,
+    request: StoryRequest,
+    method: Method,
+    /// Scheme and path, if spans are exported.
+    url: Option<(&'static str, String)>,
+    /// `None` if the credentials are not valid.
+    pub principal: Option<Principal>,
+    pub permit: Option<Permit>,
+    /// The status, the cache status, and the time of the headers.
+    response: Option<(StatusCode, &'static str, Duration)>,
+    failure: Option<Step>,
+    sent: u64,
+    is_complete: bool,
+    _running: TaskTrackerToken,
+}
+
+/// The span of the client that a request belongs to.
+pub fn trace_parent(head: &Parts) -> Option<TraceContext> {
+    head.headers.get(TRACEPARENT)?.to_str().ok()?.parse().ok()
+}
+
+fn seconds(duration: Duration) -> String {
+    format!("{:.1} s", duration.as_secs_f64())
+}
+
+impl RunningStory {
+    pub fn new(log: &Arc<StoryLog>, trace: Trace, request: StoryRequest, head: &Parts) -> Box<Self> {
+        let url = trace.id().map(|_| {
+            let path = head.uri.path();
+            let scheme = if head.extensions.get::<OverTls>().is_some() { "https" } else { "http" };
+            (scheme, path.get(..PATH_MAX).unwrap_or(path).to_owned())
+        });
+        Box::new(Self {
+            log: Arc::clone(log),
+            trace,
+            request,
+            method: head.method.clone(),
+            url,
+            principal: None,
+            permit: None,
+            response: None,
+            failure: None,
+            sent: 0,
+            is_complete: false,
+            _running: log.running(),
+        })
+    }
+
+    pub fn trace(&self) -> &Trace {
+        &self.trace
+    }
+
+    /// Notes why the client does not get what it requested.
+    pub fn fail(&mut self, step: Step) {
+        self.failure = Some(Step { after: self.trace.elapsed(), ..step });
+    }
+
+    /// Ends the request with a response that refuses it.
+    pub fn refuse(mut self: Box<Self>, status: StatusCode) {
+        self.response = Some((status, "none", self.trace.elapsed()));
+        self.is_complete = true;
+    }
+
+    /// Notes the headers of the response. The request ends with its body, whose error `explain` turns into a step.
+    pub fn respond(
+        mut self: Box<Self>,
+        response: Response,
+        cache: &'static str,
+        explain: fn(&axum::Error) -> Step,
+    ) -> Response {
+        self.response = Some((response.status(), cache, self.trace.elapsed()));
+        let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+        let has_body = self.method == Method::GET && length != Some(0) && !response.body().is_end_stream();
+        if !has_body || !response.status().is_success() {
+            self.is_complete = true;
+            return response;
+        }
+        response.map(|body| Body::new(StoryBody { body, story: self, length, explain }))
+    }
+
+    fn is_slow(&self, duration: Duration) -> bool {
+        let headers_after = self.response.map_or(duration, |(_, _, after)| after);
+        headers_after >= SLOW_HEADERS
+            || (duration >= SLOW_BODY && self.sent < duration.as_secs().saturating_mul(SLOW_BYTES_PER_SECOND))
+    }
+
+    /// The step that explains the outcome. `None` if the request needs no story. A client that leaves early has cancelled its
+    /// pull, unless it has waited long.
+    fn explanation(&self, steps: &[Step], after: Duration) -> Option<Step> {
+        let at_end = |cause, text| Some(Step { after, ..Step::failure(cause, text) });
+        if self.failure.is_some() {
+            return self.failure.clone();
+        }
+        if !self.is_complete && self.log.has_closed_connections() {
+            let text = "The gateway stops, and its drain timeout ends before the response is complete.";
+            return at_end(Cause::GatewayStopped, text.to_owned());
+        }
+        if !self.is_complete && !self.is_slow(after) {
+            return None;
+        }
+        // A failing store is the least of the faults: it delays no pull.
+        let faults = steps.iter().filter(|step| step.cause.is_some());
+        let fault = faults.min_by_key(|step| step.cause == Some(Cause::Storage)).cloned();
+        fault.or_else(|| match (self.is_complete, self.is_slow(after)) {
+            (false, _) if steps.last().is_some_and(steps::is_asked) => {
+                let text = format!(
+                    "The client or its load balancer gives up after {}, before the upstream has answered.",
+                    seconds(after)
+                );
+                at_end(Cause::UpstreamTimeout, text)
+            }
+            (false, _) => at_end(Cause::Slow, format!("The client gives up after {}.", seconds(after))),
+            (true, true) => at_end(Cause::Slow, format!("The request takes {}.", seconds(after))),
+            (true, false) => None,
+        })
+    }
+
+    /// Adds what the trace does not have: the decision before its steps, and the outcome after them.
+    fn all_steps(&self, traced: Vec<Step>, explanation: Option<&Step>, duration: Duration) -> Vec<Step> {
+        let mut all = self.permit.as_ref().map(Permit::steps).unwrap_or_default();
+        all.extend(traced);
+        if let Some((status, cache, after)) = self.response.filter(|(status, ..)| status.is_success()) {
+            all.extend((cache == "hit").then(|| Step { after, ..steps::cached() }));
+            let stale = if cache == "stale" { " with the cached copy" } else { "" };
+            all.push(Step { after, ..Step::new(format!("The client gets {status}{stale}.")) });
+        }
+        all.extend(explanation.filter(|step| all.iter().all(|other| other.text != step.text)).cloned());
+        all.sort_by_key(|step| step.after);
+        let last = match self.response {
+            Some((status, ..)) if !status.is_success() => Some(format!("The client gets {status}.")),
+            Some(_) if !self.is_complete => Some(format!("The body breaks off after {} bytes.", self.sent)),
+            Some(_) if self.sent > 0 => Some(format!("The body is complete, with {} bytes.", self.sent)),
+            Some(_) | None => None,
+        };
+        all.extend(last.map(|text| Step { after: duration, ..Step::new(text) }));
+        all
+    }
+
+    /// The group of the registry, unless the client belongs to another one: it must not write into that group's stories.
+    fn group(&self) -> Option<GroupId> {
+        let of_registry = self.request.registry.and_then(|id| self.log.group_of(id));
+        match &self.principal {
+            Some(Principal::Authenticated(client)) => {
+                Some(of_registry.filter(|group| client.can_see(*group)).unwrap_or(client.group))
+            }
+            Some(Principal::Anonymous) | None => of_registry,
+        }
+    }
+
+    fn story(&self, explanation: Step, steps: Vec<Step>) -> Story {
+        let name = self.principal.as_ref().map(Principal::name);
+        Story {
+            at: self.log.now(),
+            request_id: self.request.id.to_str().unwrap_or("-").to_owned(),
+            gateway: self.log.gateway().to_owned(),
+            group: self.group(),
+            registry: self.request.registry,
+            repository: self.request.repository.clone(),
+            reference: self.request.reference.clone(),
+            operation: self.request.operation.to_owned(),
+            principal: name.map(|name| name.with_kind(name.name)).unwrap_or_default(),
+            account: name.map(|name| name.with_kind(name.account)).unwrap_or_default(),
+            client: self.request.client,
+            status: self.response.map_or(0, |(status, ..)| status.as_u16()),
+            has_failed: self.failure.is_some() || !self.is_complete,
+            cause: explanation.cause.unwrap_or(Cause::Gateway),
+            summary: explanation.text,
+            steps,
+            trace_id: self.trace.id(),
+        }
+    }
+
+    fn route(&self) -> &'static str {
+        match self.request.operation {
+            "manifest" => "/v2/{name}/manifests/{reference}",
+            "blob" => "/v2/{name}/blobs/{digest}",
+            "tags" => "/v2/{name}/tags/list",
+            "referrers" => "/v2/{name}/referrers/{digest}",
+            _ => "/jwt/auth",
+        }
+    }
+
+    fn describe(&self, mut span: Span, steps: &[Step], cause: Option<Cause>) {
+        span.text("http.request.method", &self.method);
+        span.text("http.route", self.route());
+        if let Some((scheme, path)) = &self.url {
+            span.text("url.scheme", scheme);
+            span.text("url.path", path);
+        }
+        span.text("client.address", self.request.client);
+        span.text("roadstead.request_id", self.request.id.to_str().unwrap_or("-"));
+        span.text("roadstead.gateway", self.log.gateway());
+        if let Some((status, cache, _)) = self.response {
+            span.number("http.response.status_code", status.as_u16());
+            span.number("http.response.body.size", self.sent);
+            span.text("roadstead.cache", cache);
+        }
+        if let Some(cause) = cause {
+            span.text("roadstead.cause", cause.name());
+        }
+        span.steps(steps);
+        // By the semantic conventions, a status below 500 is no error of a server.
+        let is_error = !self.is_complete || self.response.is_some_and(|(status, ..)| status.is_server_error());
+        span.end(cause.filter(|_| is_error).map(Cause::name));
+    }
+}
+
+impl Drop for RunningStory {
+    fn drop(&mut self) {
+        let duration = self.trace.elapsed();
+        let traced = self.trace.take_steps();
+        let explanation = self.explanation(&traced, duration);
+        let span = self.trace.end(explanation.is_some(), || format!("{} {}", self.method, self.route()));
+        if explanation.is_none() && span.context().is_none() {
+            return;
+        }
+        let steps = self.all_steps(traced, explanation.as_ref(), duration);
+        self.describe(span, &steps, explanation.as_ref().and_then(|step| step.cause));
+        if let Some(explanation) = explanation {
+            self.log.add(self.story(explanation, steps));
+        }
+    }
+}
+
+/// The body of a response whose story is not complete before the last byte.
+struct StoryBody {
+    body: Body,
+    story: Box<RunningStory>,
+    /// From `Content-Length`. The server does not poll a body beyond it.
+    length: Option<u64>,
+    explain: fn(&axum::Error) -> Step,
+}
+
+impl http_body::Body for StoryBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Self { body, story, length, explain } = &mut *self;
+        // A body that cannot be read to its end continues from another source, which adds steps.
+        let frame = ready!(story.trace().call(|| Pin::new(&mut *body).poll_frame(cx)));
+        match &frame {
+            Some(Ok(frame)) => {
+                story.sent += frame.data_ref().map_or(0, |data| data.len() as u64);
+                story.is_complete = Some(story.sent) == *length || body.is_end_stream();
+            }
+            Some(Err(error)) => story.fail(explain(error)),
+            None => story.is_complete = true,
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,100 @@
+//! Gives each part of the management API the services that it uses.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use roadstead_access::authentication::challenge::PublicUrl;
+use roadstead_api_server::adoption::tag_lists::TagLists;
+use roadstead_api_server::report_cache::ReportCache;
+use roadstead_api_server::services as api;
+use roadstead_api_server::v4::file_sha1::FileSha1s;
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_proto::limits;
+
+use super::downloads::FetchServices;
+use super::services::Services;
+
+/// Concurrent counts of the stored objects. Each reads them all, which takes processor time from pulls.
+const STORAGE_COUNTS_MAX: usize = 4;
+const STORAGE_COUNTS_OF_A_GROUP_MAX: usize = 2;
+/// How long the images of a small cache are kept: one page requests them several times.
+const SMALL_LISTING_KEPT: Duration = Duration::from_secs(1);
+/// Concurrent searches for stories. Each may read them all.
+const STORY_SEARCHES_MAX: usize = 4;
+/// Concurrent reports on usage. Each holds some weeks of statistics in memory.
+const USAGE_REPORTS_MAX: usize = 4;
+const USAGE_REPORTS_OF_A_GROUP_MAX: usize = 2;
+
+pub(super) fn api_services(services: &Services) -> api::Services {
+    let config = &services.config;
+    let FetchServices { session, snapshots, clock, client, objects, store, .. } = services.fetch.clone();
+    let usage_reports = ConcurrencyLimits::new(USAGE_REPORTS_MAX, USAGE_REPORTS_OF_A_GROUP_MAX);
+    let storage_counts = ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX);
+    api::Services {
+        common: Arc::new(api::Common {
+            meta: Arc::clone(&services.meta),
+            snapshots,
+            audit: Arc::clone(&services.audit),
+            clock: Arc::clone(&clock),
+            limits: config.limits,
+            region: config.region.clone(),
+            anonymous_pull: config.anonymous_pull,
+            changes: AtomicU64::new(0),
+            draining: services.health.draining().clone(),
+        }),
+        router: api::RouterServices {
+            authenticator: Arc::clone(&services.authenticator),
+            usage: Arc::clone(&services.usage),
+            refused_sign_ins: Arc::clone(&services.refused_sign_ins),
+            public_url: PublicUrl::new(config.public_url.clone()),
+            buffers: Arc::clone(client.buffers()),
+        },
+        settings: Arc::new(api::SettingsServices {
+            client: Arc::clone(&client),
+            keyring: Arc::clone(&services.keyring),
+            own_secrets: config.own_secrets.clone(),
+            connection_tests: ConcurrencyLimits::new(
+                limits::CONNECTION_TESTS_MAX,
+                limits::CONNECTION_TESTS_OF_A_GROUP_MAX,
+            ),
+            failures: Arc::clone(&services.failures),
+            mirror_registry: config.mirror_registry,
+            file_sha1s: FileSha1s::new(Arc::clone(&services.meta), store, config.region.clone()),
+        }),
+        access: Arc::new(api::AccessServices {
+            keyring: Arc::clone(&services.keyring),
+            expiries: services.expiries.clone(),
+            gitlab_change: tokio::sync::Mutex::default(),
+        }),
+        reports: Arc::new(api::ReportServices {
+            statistics: Arc::clone(&services.statistics),
+            audit_reader: Arc::clone(&services.audit_reader),
+            stories: Arc::clone(&services.stories),
+            objects: Arc::clone(&objects),
+            client: Arc::clone(&client),
+            hardened_tags: TagLists::new(Arc::clone(&client), Arc::clone(&clock)),
+            image_listings: ReportCache::new(storage_counts.clone(), SMALL_LISTING_KEPT),
+            adoption_reports: ReportCache::new(usage_reports.clone(), Duration::ZERO),
+            storage_counts,
+            usage_reports,
+        }),
+        diagnosis: Arc::new(api::DiagnosisServices {
+            stories: Arc::clone(&services.stories),
+            story_searches: ConcurrencyLimits::new(STORY_SEARCHES_MAX, 1),
+            recent_pulls: Arc::clone(&services.recent_pulls),
+            audit_reader: Arc::clone(&services.audit_reader),
+            blobs: Arc::clone(&services.blobs),
+            objects: Arc::clone(&objects),
+            resolver: Arc::clone(&services.resolver),
+            client: Arc::clone(&client),
+            failures: Arc::clone(&services.failures),
+            session,
+            nodes: services.nodes.clone(),
+        }),
+        maintenance: Arc::new(api::MaintenanceServices {
+            scrubber: Arc::clone(&services.scrubber),
+            warm_up: Arc::clone(&services.warm_up),
+        }),
+    }
+}

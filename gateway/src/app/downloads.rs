@@ -1,0 +1,98 @@
+//! Builds the parts that fetch manifests and blobs. Each gets only the services that it uses.
+
+use std::sync::Arc;
+
+use roadstead_base::config::Timeouts;
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_cache::cluster::leases::Session;
+use roadstead_cache::fetch::blobs::{BlobReader, Blobs};
+use roadstead_cache::fetch::content_access::ContentAccessChecker;
+use roadstead_cache::fetch::coordinator::{Coordinator, Follower, Leader, LeaseAcquirer};
+use roadstead_cache::fetch::join_or_start::RunningDownloads;
+use roadstead_cache::fetch::manifests::{ManifestMemory, Manifests};
+use roadstead_cache::fetch::other_regions::Regions;
+use roadstead_cache::fetch::record::Recorder;
+use roadstead_cache::fetch::spool::SpoolSpace;
+use roadstead_cache::metadata_cache::MetadataCache;
+use roadstead_cache::resolve::Resolver;
+use roadstead_cache::stored_objects::StoredObjects;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::metadata::MetaStore;
+use roadstead_rpc::Dialer;
+use roadstead_storage::blob::BlobStore;
+use roadstead_upstream::UpstreamClient;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::metrics::Metrics;
+
+/// The services that are created first. Only the assembly of the gateway sees them together.
+#[derive(Clone)]
+pub(super) struct FetchServices {
+    pub(super) client: Arc<UpstreamClient>,
+    pub(super) store: Arc<dyn BlobStore>,
+    pub(super) regions: Arc<Regions>,
+    pub(super) objects: Arc<StoredObjects>,
+    pub(super) metadata: Arc<MetadataCache>,
+    pub(super) session: Arc<Session>,
+    pub(super) timeouts: Timeouts,
+    pub(super) dialer: Dialer,
+    pub(super) snapshots: Arc<Snapshots>,
+    pub(super) recorder: Arc<Recorder>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) metrics: Metrics,
+    /// Tasks that outlive their request. The process waits for them before it exits.
+    pub(super) tasks: TaskTracker,
+}
+
+impl FetchServices {
+    pub(super) fn resolver(&self, memory: ManifestMemory) -> Resolver {
+        let Self { client, store, regions, metadata, session, snapshots, recorder, clock, .. } = self.clone();
+        let takeover = self.timeouts.takeover;
+        let manifests =
+            Manifests { client, store, regions, metadata, session, snapshots, recorder, clock, takeover, memory };
+        Resolver::new(Arc::new(manifests), self.metrics.tags.clone(), self.timeouts, self.tasks.clone())
+    }
+
+    pub(super) fn blobs(&self, meta: Arc<dyn MetaStore>, space: SpoolSpace) -> Blobs {
+        let Self { client, metadata, objects, .. } = self.clone();
+        let region = self.session.region().clone();
+        let answer_timeout = self.timeouts.answer;
+        let access = Arc::new(ContentAccessChecker { client, metadata, meta, region, objects, answer_timeout });
+
+        let Self { client, metadata, tasks, .. } = self.clone();
+        let downloads = Arc::new(RunningDownloads::new(self.coordinator(&access), space, client, metadata, tasks));
+
+        let Self { client, metadata, store, regions, objects, timeouts, .. } = self.clone();
+        let reader = BlobReader { store, metadata: Arc::clone(&metadata), objects: Arc::clone(&objects) };
+        Blobs { reader, downloads, access, metadata, client, regions, objects, timeouts }
+    }
+
+    fn coordinator(&self, access: &Arc<ContentAccessChecker>) -> Coordinator {
+        let Self { session, metadata, snapshots, .. } = self.clone();
+        let acquirer = LeaseAcquirer { session, metadata, snapshots, access: Arc::clone(access) };
+
+        let draining = CancellationToken::new();
+        let Self { dialer, session, snapshots, .. } = self.clone();
+        let metrics = self.metrics.downloads.clone();
+        let follower =
+            Follower { dialer, session, snapshots, access: Arc::clone(access), metrics, draining: draining.clone() };
+
+        let Self { client, regions, metadata, store, recorder, session, objects, timeouts, .. } = self.clone();
+        let (access, metrics) = (Arc::clone(access), self.metrics.downloads.clone());
+        let leader = Leader {
+            client,
+            regions,
+            metadata,
+            store,
+            recorder,
+            access,
+            session,
+            objects,
+            timeouts,
+            metrics,
+            draining,
+        };
+        Coordinator::new(acquirer, leader, follower)
+    }
+}

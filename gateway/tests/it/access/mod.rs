@@ -1,0 +1,9 @@
+//! Who may pull what.
+
+mod content_access;
+mod jobs;
+pub(crate) mod rules;
+mod shared_upstreams;
+mod sign_in;
+mod tenants;
+mod tokens;

@@ -1,0 +1,144 @@
+//! State that gateways exchange every second: rate budgets, retry times, and load.
+
+use std::time::Duration;
+
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_proto::cache::lease::GatewayId;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::Leases as _;
+use roadstead_proto::metadata::fleet::{FleetMember, Registration, Report};
+
+use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
+
+const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+
+/// A world with a second gateway that has sent a request to the upstream. Its gauges have the upstream's name only
+/// after that.
+async fn two(image: &Image) -> (World, OtherGateway) {
+    let world = World::start().await;
+    let second = world.second_gateway().await;
+    world.upstream().push("a", "x", image);
+    world.upstream().push("b", "y", &Image::builder(99).build());
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    world.tag_recorded("a", "x").await;
+    assert_eq!(world.get_url(&second.url(&manifest("b", "y"))).await.status.as_u16(), 200);
+    (world, second)
+}
+
+/// The gateways in the report that another one receives.
+async fn gateways(world: &World) -> Vec<FleetMember> {
+    let observer = Registration::alone(GatewayId("observer".into()), RegionId::default_region());
+    let session = world.meta.open_session(&observer).await.unwrap();
+    let mut fleet = world.meta.keep_alive(session, &Report::default()).await.unwrap();
+    world.meta.close_session(session).await.unwrap();
+    fleet.gateways.retain(|member| member.session != session);
+    fleet.gateways
+}
+
+async fn report_of(world: &World, name: &str) -> Option<Report> {
+    let gateways = gateways(world).await;
+    gateways.into_iter().find(|member| member.registration.gateway.0 == name).and_then(|member| member.report)
+}
+
+#[tokio::test]
+async fn all_gateways_respect_retry_after() {
+    let (world, second) = two(&Image::builder(1).build()).await;
+    let limited =
+        [Fault::status(429, "TOOMANYREQUESTS").on_manifests(), Fault::header("retry-after", "30").on_manifests()];
+    world.upstream().set_faults(limited);
+    assert_eq!(world.get(&manifest("a", "cold")).await.status.as_u16(), 429);
+    let open = async || second.counted("roadstead_upstream_breaker", "circuit=\"manifests\"").await;
+    eventually("the other gateway has received the report", open).await;
+    let upstream_requests = world.upstream().counters().total();
+    let refused = world.get_url(&second.url(&manifest("a", "cold"))).await;
+    assert_eq!((refused.status.as_u16(), refused.code().as_str()), (429, "TOOMANYREQUESTS"));
+    let retry_after: u64 = refused.header("retry-after").parse().unwrap();
+    assert!((32..=35).contains(&retry_after), "it comes a little later, and not at the same moment: {retry_after}");
+    assert_eq!(world.upstream().counters().total(), upstream_requests);
+    assert!(
+        !second.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await,
+        "a limit on manifests is none on blobs"
+    );
+
+    // The gateway that received `Retry-After` sends the next request, and the other one follows a little later.
+    world.upstream().set_faults([]);
+    world.clock.advance(Duration::from_secs(30));
+    assert_eq!(world.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 429);
+    assert_eq!(world.upstream().counters().total(), upstream_requests);
+    assert_eq!(world.get(&manifest("a", "cold")).await.status.as_u16(), 404);
+    world.clock.advance(Duration::from_secs(5));
+    assert_eq!(world.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 404);
+}
+
+#[tokio::test]
+async fn a_low_rate_budget_extends_validity_at_all_gateways() {
+    let image = Image::builder(2).build();
+    let (world, second) = two(&image).await;
+    world.clock.advance(VALIDITY * 3);
+    let left = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
+    world.upstream().set_faults(left.map(|(name, value)| Fault::header(name, value).on_manifests()));
+    world.upstream().push("b", "cold", &Image::builder(3).build());
+    assert_eq!(world.get(&manifest("b", "cold")).await.status.as_u16(), 200);
+    let knows = async || second.counted("roadstead_upstream_rate_remaining", "} 5").await;
+    eventually("the other gateway has received the report", knows).await;
+    let answer = world.get_url(&second.url(&manifest("a", "x"))).await;
+    assert_eq!(
+        (answer.header("cache-status"), answer.digest().as_str()),
+        ("roadstead; hit; detail=rate_budget", image.digest())
+    );
+    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 0);
+}
+
+#[tokio::test]
+async fn the_fleet_lists_gateways_with_their_load() {
+    let world = World::start().await;
+    let mut second = world.second_gateway().await;
+    eventually("both gateways are in the fleet", async || gateways(&world).await.len() == 2).await;
+    let both = gateways(&world).await;
+    let first = both.iter().find(|member| member.registration.gateway.0 == "test").unwrap();
+    assert_eq!(first.registration.version, env!("CARGO_PKG_VERSION"));
+    eventually("both gateways see each other", async || {
+        second.counted("roadstead_fleet_gateways", " 2").await && second.counted("roadstead_fleet_present", " 1").await
+    })
+    .await;
+
+    let image = Image::builder(4).layers(&[300_000]).build();
+    world.upstream().push("a", "x", &image);
+    world.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
+    let layer = image.layers()[0].digest();
+    let pull = world.begin(&blob("a", layer)).await;
+    let busy =
+        async || report_of(&world, "test").await.is_some_and(|report| (report.downloads, report.requests) == (1, 1));
+    eventually("the report shows the download and its client", busy).await;
+    second.begin_stop();
+    eventually("the gateway drains or has ended", async || {
+        report_of(&world, "second").await.is_none_or(|report| report.draining)
+    })
+    .await;
+    world.upstream().set_faults([]);
+    world.upstream().release();
+    assert_eq!(read(pull).await.unwrap().len(), 300_000);
+    let idle =
+        async || report_of(&world, "test").await.is_some_and(|report| (report.downloads, report.requests) == (0, 0));
+    eventually("the report shows no more downloads", idle).await;
+    second.ended().await;
+    eventually("the stopped gateway has left the fleet", async || gateways(&world).await.len() == 1).await;
+}
+
+#[tokio::test]
+async fn a_gateway_detects_a_metadata_outage() {
+    let world = World::start().await;
+    eventually("the gateway is connected to the metadata", async || {
+        world.counted("roadstead_fleet_present", " 1").await
+    })
+    .await;
+    world.meta.set_outage(true);
+    let alone = async || world.counted("roadstead_fleet_present", " 0").await;
+    eventually("the gateway has detected the outage", alone).await;
+    world.meta.set_outage(false);
+    eventually("the gateway has reconnected to the metadata", async || {
+        world.counted("roadstead_fleet_present", " 1").await
+    })
+    .await;
+}

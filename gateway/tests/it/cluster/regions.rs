@@ -1,0 +1,266 @@
+//! Two regions with separate buckets and common metadata. A region copies content from the other one before it asks an
+//! upstream.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Fault, Kind};
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
+use roadstead_storage::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
+use roadstead_storage::error::StorageError;
+
+use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
+
+/// The state of the connection to the other region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RegionState {
+    Available,
+    /// The objects have been deleted.
+    Missing,
+    Hanging,
+    /// Bodies are interrupted after this many items.
+    BreakingAfter(usize),
+}
+
+/// The store of another region.
+struct RemoteRegion {
+    store: Arc<dyn BlobStore>,
+    state: Mutex<RegionState>,
+    requests: AtomicUsize,
+}
+
+impl RemoteRegion {
+    fn set_state(&self, state: RegionState) {
+        *self.state.lock().unwrap() = state;
+    }
+
+    fn requests(&self) -> usize {
+        self.requests.load(Ordering::SeqCst)
+    }
+}
+
+impl fmt::Debug for RemoteRegion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Far")
+    }
+}
+
+#[async_trait]
+impl BlobStore for RemoteRegion {
+    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+        self.requests.fetch_add(1, Ordering::SeqCst);
+        let state = *self.state.lock().unwrap();
+        match state {
+            RegionState::Available => self.store.get(key, size, range).await,
+            RegionState::Missing => Err(StorageError::NotFound { key: *key }),
+            RegionState::Hanging => std::future::pending().await,
+            RegionState::BreakingAfter(items) => {
+                let broken = futures::stream::iter([Err(StorageError::NotFound { key: *key })]);
+                Ok(self.store.get(key, size, range).await?.take(items).chain(broken).boxed())
+            }
+        }
+    }
+
+    async fn stat(&self, _: &ObjectKey) -> Result<ObjectStat, StorageError> {
+        panic!("a copy is only read")
+    }
+
+    async fn put(&self, _: &ObjectKey, _: PutBody) -> Result<ObjectStat, StorageError> {
+        panic!("another region's bucket is never written")
+    }
+
+    async fn delete(&self, _: &ObjectKey) -> Result<(), StorageError> {
+        panic!("another region's bucket is never written")
+    }
+
+    fn list(&self, _: ListingScope) -> BoxStream<'static, Result<ListedObject, StorageError>> {
+        panic!("a copy is only read")
+    }
+
+    async fn presign(&self, _: &ObjectKey, _: Duration) -> Result<Option<SignedUrl>, StorageError> {
+        panic!("clients are sent to their own region's bucket only")
+    }
+
+    async fn probe(&self) -> Result<(), StorageError> {
+        panic!("readiness is that of the own region")
+    }
+}
+
+/// A gateway in the region "west", and its connection to the world's own region.
+async fn west(world: &World) -> (OtherGateway, Arc<RemoteRegion>) {
+    let mut remote = None;
+    let gateway = world.gateway_in("west", |store| {
+        let region =
+            Arc::new(RemoteRegion { store, state: Mutex::new(RegionState::Available), requests: AtomicUsize::new(0) });
+        remote = Some(Arc::clone(&region));
+        region
+    });
+    let gateway = gateway.await;
+    (gateway, remote.unwrap())
+}
+
+fn image(seed: u64) -> Image {
+    Image::builder(seed).layers(&[1_500_000, 40_000]).build()
+}
+
+/// Pulls an image completely through the world's own gateway and waits until it is recorded.
+async fn pulled(world: &World, repository: &str, image: &Image) {
+    world.upstream().push(repository, "x", image);
+    assert_eq!(world.get(&manifest(repository, "x")).await.digest(), image.digest());
+    world.tag_recorded(repository, "x").await;
+    for layer in image.layers() {
+        assert_eq!(world.get(&blob(repository, layer.digest())).await.digest(), layer.digest());
+        world.settle(layer.digest()).await;
+    }
+}
+
+async fn content(world: &World, region: &str, repository: &str, digest: &str) -> ContentView {
+    let query = ContentQuery {
+        upstreams: vec![UpstreamId(1)],
+        repository: repository.parse().unwrap(),
+        digest: digest.parse().unwrap(),
+        region: region.parse().unwrap(),
+    };
+    world.meta.content(&query, Consistency::Local).await.unwrap()
+}
+
+async fn wait_until_recorded_in(world: &World, region: &str, digest: &str) {
+    let recorded = async || content(world, region, "a", digest).await.location.is_some();
+    eventually("the region has its own copy", recorded).await;
+}
+
+#[tokio::test]
+async fn a_region_copies_content_from_the_other_without_upstream_requests() {
+    let world = World::start().await;
+    let image = image(1);
+    pulled(&world, "a", &image).await;
+    let requests = world.upstream().counters().total();
+    let (gateway, remote) = west(&world).await;
+    let by_tag = world.get_url(&gateway.url(&manifest("a", "x"))).await;
+    assert_eq!((by_tag.digest().as_str(), by_tag.header("cache-status")), (image.digest(), "roadstead; hit"));
+    let before = content(&world, "west", "a", image.layers()[0].digest()).await;
+    for layer in image.layers() {
+        let copied = world.get_url(&gateway.url(&blob("a", layer.digest()))).await;
+        let expected = (layer.digest(), "roadstead; hit; detail=region");
+        assert_eq!((copied.digest().as_str(), copied.header("cache-status")), expected);
+    }
+    assert_eq!(world.upstream().counters().total(), requests, "the upstream was not asked");
+    assert!(gateway.counted("roadstead_region_bytes", "region=\"default\"").await);
+    assert!(!gateway.counted("roadstead_upstream_bytes", "").await, "and has sent nothing");
+
+    // The region now has its own copies, with the existing content access.
+    for digest in image.layers().iter().map(|layer| layer.digest()).chain([image.digest()]) {
+        wait_until_recorded_in(&world, "west", digest).await;
+    }
+    let after = content(&world, "west", "a", image.layers()[0].digest()).await;
+    assert_eq!(after.upstreams, before.upstreams, "a copy is no delivery: the right stays as it was");
+    gateway.stop().await;
+    let (gateway, alone) = west(&world).await;
+    alone.set_state(RegionState::Hanging);
+    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(world.get_url(&gateway.url(&manifest("a", "x"))).await.digest(), image.digest());
+    for layer in image.layers() {
+        assert_eq!(world.get_url(&gateway.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
+    }
+    assert_eq!((alone.requests(), world.upstream().counters().total()), (0, requests));
+    assert!(remote.requests() >= 3);
+}
+
+#[tokio::test]
+async fn a_copy_requires_content_access() {
+    let world = World::start().await;
+    let image = image(2);
+    pulled(&world, "a", &image).await;
+    let (gateway, remote) = west(&world).await;
+    let layer = image.layers()[0].digest();
+    let stolen = world.get_url(&gateway.url(&blob("b", layer))).await;
+    assert_eq!((stolen.status.as_u16(), remote.requests()), (404, 0), "another repository asks the upstream itself");
+    assert!(content(&world, "west", "b", layer).await.location.is_none());
+}
+
+#[tokio::test]
+async fn content_is_copied_while_the_upstream_is_down() {
+    let world = World::start().await;
+    let image = image(3);
+    pulled(&world, "a", &image).await;
+    let (gateway, _) = west(&world).await;
+    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    for other in Image::builder(33).layers(&[10, 11, 12, 13, 14, 15]).build().layers() {
+        let failed = world.get_url(&gateway.url(&blob("a", other.digest()))).await;
+        assert!(failed.status.is_server_error());
+    }
+    assert!(gateway.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await, "it is left alone");
+    for layer in image.layers() {
+        assert_eq!(world.get_url(&gateway.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
+    }
+    world.clock.advance(Duration::from_secs(24 * 3600));
+    let stale = world.get_url(&gateway.url(&manifest("a", "x"))).await;
+    assert_eq!((stale.status.as_u16(), stale.digest().as_str()), (200, image.digest()));
+}
+
+#[tokio::test]
+async fn a_hanging_region_delays_only_one_pull() {
+    let world = World::start().await;
+    let image = image(4);
+    pulled(&world, "a", &image).await;
+    let (gateway, remote) = west(&world).await;
+    remote.set_state(RegionState::Hanging);
+    for layer in image.layers() {
+        let answer = world.get_url(&gateway.url(&blob("a", layer.digest()))).await;
+        assert_eq!(
+            (answer.digest().as_str(), answer.header("cache-status")),
+            (layer.digest(), "roadstead; fwd=uri-miss; fwd-status=200")
+        );
+    }
+    assert_eq!(remote.requests(), 1, "only the first one waits");
+    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 4);
+    assert!(gateway.counted("roadstead_region_copies_total", "outcome=\"away\"").await);
+}
+
+#[tokio::test]
+async fn a_missing_or_interrupted_copy_is_completed_from_the_upstream() {
+    for (state, ranged) in [(RegionState::Missing, 0), (RegionState::BreakingAfter(2), 1)] {
+        let world = World::start().await;
+        let image = image(5);
+        pulled(&world, "a", &image).await;
+        let (gateway, remote) = west(&world).await;
+        remote.set_state(state);
+        let layer = image.layers()[0].digest();
+        assert_eq!(world.get_url(&gateway.url(&blob("a", layer))).await.digest(), layer, "{state:?}");
+        let counters = world.upstream().counters();
+        assert_eq!((counters.blob_gets(layer), counters.ranged()), (2, ranged), "{state:?}: the rest, and no more");
+        wait_until_recorded_in(&world, "west", layer).await;
+        remote.set_state(RegionState::Available);
+        let other = image.layers()[1].digest();
+        assert_eq!(world.get_url(&gateway.url(&blob("a", other))).await.digest(), other);
+        assert_eq!(world.upstream().counters().blob_gets(other), 1, "the region is there all the same");
+    }
+}
+
+#[tokio::test]
+async fn each_region_works_without_the_other() {
+    let world = World::start().await;
+    let (gateway, remote) = west(&world).await;
+    remote.set_state(RegionState::Hanging);
+    let image = image(6);
+    world.upstream().push("a", "x", &image);
+    assert_eq!(world.get_url(&gateway.url(&manifest("a", "x"))).await.digest(), image.digest());
+    for layer in image.layers() {
+        assert_eq!(world.get_url(&gateway.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
+        wait_until_recorded_in(&world, "west", layer.digest()).await;
+    }
+    assert_eq!(remote.requests(), 0, "there is nothing to copy");
+    // The other region has no access to this bucket, and asks the upstream.
+    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.digest(), image.layers()[0].digest());
+    assert_eq!(world.upstream().counters().blob_gets(image.layers()[0].digest()), 2);
+}

@@ -1,0 +1,204 @@
+//! A gateway holds a lease and has no line to the upstream. The other gateways have theirs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::StreamExt as _;
+use reqwest::Method;
+use roadstead_base::config::Timeouts;
+use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_base::telemetry::Telemetry;
+use roadstead_loadtest::content::digest_of;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_proto::configuration::upstream::UpstreamUrl;
+use roadstead_storage::testing::gate::Gate;
+
+use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
+
+const SIZE: u64 = 1_000_000;
+const TAKEOVER: Duration = Duration::from_millis(300);
+/// Only ends tests that would hang. No request of these tests times out before.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What happens to the requests of one gateway.
+#[derive(Clone)]
+enum Line {
+    /// Each request waits at the gate, and then its connection is refused.
+    Refused(Gate),
+    /// Each request waits at the gate. Its response was sent before.
+    Slow(Gate),
+    /// The first bytes of a blob arrive, and nothing after them.
+    CutInTheBody,
+}
+
+struct Exchange(Arc<dyn HttpExchange>, Line);
+
+#[async_trait]
+impl HttpExchange for Exchange {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        match &self.1 {
+            Line::Refused(gate) => {
+                gate.pass().await;
+                Err(ExchangeError::Connection("connection refused".to_owned()))
+            }
+            Line::Slow(gate) => {
+                let response = self.0.send(request).await;
+                gate.pass().await;
+                response
+            }
+            Line::CutInTheBody => {
+                let response = self.0.send(request).await?;
+                Ok(HttpResponse { body: response.body.take(1).chain(futures::stream::pending()).boxed(), ..response })
+            }
+        }
+    }
+
+    async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
+        self.0.check_address(url).await
+    }
+}
+
+async fn start(takeover: Duration) -> (World, Image) {
+    let timeouts =
+        Timeouts { takeover, headers: takeover / 3, answer: 2 * TIMEOUT, stale: 2 * TIMEOUT, ..Timeouts::default() };
+    let world = World::with_timeouts_and_settings(vec![Default::default()], timeouts, |_| {}).await;
+    let image = Image::builder(1).layers(&[SIZE]).build();
+    world.upstream().push("a", "x", &image);
+    (world, image)
+}
+
+async fn gateway_on(world: &World, line: Line) -> OtherGateway {
+    let (config, mut components) = world.parts("cut off", Telemetry::new().unwrap());
+    components.exchange = Arc::new(Exchange(components.exchange, line));
+    OtherGateway::start("cut off", config, components).await
+}
+
+async fn in_time<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, work).await.expect("the clients wait for the gateway without a line")
+}
+
+#[tokio::test]
+async fn a_download_that_stalls_at_its_leader_continues_at_a_follower() {
+    let (world, image) = start(TAKEOVER).await;
+    let cut_off = gateway_on(&world, Line::CutInTheBody).await;
+    let digest = image.layers()[0].digest();
+    let leading = world.send(Method::GET, &cut_off.url(&blob("a", digest)), &[]).await.unwrap();
+    assert_eq!(in_time(world.get(&blob("a", digest))).await.digest(), digest);
+    assert_eq!(digest_of(&in_time(read(leading)).await.unwrap()), digest, "the former leader follows");
+    world.settle(digest).await;
+}
+
+#[tokio::test]
+async fn a_download_without_an_answer_at_its_leader_begins_at_a_follower() {
+    // With the size from the manifest, the leader's client has its headers before the blob turns out to be stored.
+    for knows_size in [false, true] {
+        let (world, image) = start(TAKEOVER).await;
+        let gate = Gate::default();
+        if knows_size {
+            world.get(&manifest("a", "x")).await;
+            world.settle(image.digest()).await;
+        }
+        let cut_off = gateway_on(&world, Line::Refused(gate.clone())).await;
+        let digest = image.layers()[0].digest();
+        let path = blob("a", digest);
+        let url = cut_off.url(&blob("a", digest));
+        let following = async {
+            gate.arrival().await;
+            world.get(&path).await
+        };
+        let (leading, following) = in_time(async { tokio::join!(world.get_url(&url), following) }).await;
+        assert_eq!([leading.digest(), following.digest()], [digest; 2]);
+        world.settle(digest).await;
+    }
+}
+
+#[tokio::test]
+async fn a_follower_asks_the_upstream_itself_after_a_refused_connection_of_its_leader() {
+    let (world, image) = start(2 * TIMEOUT).await;
+    let gate = Gate::default();
+    let cut_off = gateway_on(&world, Line::Refused(gate.clone())).await;
+    let digest = image.layers()[0].digest();
+    let path = blob("a", digest);
+    let url = cut_off.url(&blob("a", digest));
+    let following = async {
+        gate.arrival().await;
+        world.get(&path).await
+    };
+    let refusal = async {
+        eventually("it follows", async || world.counted("roadstead_downloads_followed_total", "began").await).await;
+        gate.open();
+    };
+    let (leading, following, ()) = tokio::join!(world.get_url(&url), following, refusal);
+    assert_eq!((leading.status.as_u16(), following.digest().as_str()), (502, digest));
+}
+
+#[tokio::test]
+async fn a_download_that_stalls_at_all_gateways_changes_its_leader_twice() {
+    let (world, image) = start(TAKEOVER).await;
+    let second = world.second_gateway().await;
+    let digest = image.layers()[0].digest();
+    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+    let path = blob("a", digest);
+    let url = second.url(&blob("a", digest));
+    let changes = async || {
+        let of_second = world.get_url(&format!("{}/metrics", second.admin())).await.body;
+        let metrics = world.metrics().await + str::from_utf8(&of_second).unwrap();
+        let stalls =
+            metrics.lines().filter(|line| line.starts_with("roadstead_downloads_total") && line.contains("stalled"));
+        stalls.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum::<u32>()
+    };
+    let answer = async {
+        eventually("the leader changes twice", async || changes().await >= 2).await;
+        // The time in which a further change would happen.
+        tokio::time::sleep(4 * TAKEOVER).await;
+        assert_eq!(changes().await, 2);
+        world.upstream().release();
+    };
+    let (one, other, ()) = in_time(async { tokio::join!(world.get(&path), world.get_url(&url), answer) }).await;
+    assert_eq!([one.digest(), other.digest()], [digest; 2]);
+}
+
+#[tokio::test]
+async fn a_manifest_is_fetched_beside_a_gateway_that_gets_no_answer() {
+    for by_tag in [true, false] {
+        let (world, image) = start(TAKEOVER).await;
+        let gate = Gate::default();
+        let cut_off = gateway_on(&world, Line::Refused(gate.clone())).await;
+        let path = manifest("a", if by_tag { "x" } else { image.digest() });
+        let url = cut_off.url(&path);
+        let beside = async {
+            gate.arrival().await;
+            let answer = in_time(world.get(&path)).await;
+            gate.open();
+            answer
+        };
+        let (_, beside) = tokio::join!(world.get_url(&url), beside);
+        assert_eq!(beside.digest(), image.digest());
+    }
+}
+
+#[tokio::test]
+async fn gateways_agree_on_a_tag_that_moved_while_both_asked_for_it() {
+    let (world, old) = start(TAKEOVER).await;
+    let gate = Gate::default();
+    let slow = gateway_on(&world, Line::Slow(gate.clone())).await;
+    let path = manifest("a", "x");
+    world.get(&path).await;
+    world.settle(old.digest()).await;
+    world.clock.advance(Duration::from_secs(25 * 3600));
+    let new = Image::builder(2).build();
+    let url = slow.url(&path);
+    let beside = async {
+        gate.arrival().await;
+        world.upstream().push("a", "x", &new);
+        assert_eq!(in_time(world.get(&path)).await.digest(), new.digest());
+        world.clock.advance(Duration::from_secs(1));
+        gate.open();
+    };
+    tokio::join!(world.get_url(&url), beside);
+    world.tag_recorded("a", "x").await;
+    let agree = async || world.get(&path).await.digest() == world.get_url(&url).await.digest();
+    eventually("both serve the same image", agree).await;
+}

@@ -1,0 +1,48 @@
+//! Rules for the source tree that the compiler does not check.
+
+use std::fs::{read_dir, read_to_string};
+use std::path::{Path, PathBuf};
+
+const GATEWAY: &str = env!("CARGO_MANIFEST_DIR");
+
+/// A folder and everything below it.
+fn tree(path: PathBuf) -> Vec<PathBuf> {
+    let entries = read_dir(&path).into_iter().flatten().map(|entry| entry.unwrap().path());
+    entries.flat_map(tree).chain([path]).collect()
+}
+
+fn is_source(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "rs")
+}
+
+#[test]
+fn no_folder_of_sources_has_more_than_twenty_entries() {
+    let top = ["proto", "storage", "node", "gateway", "cli", "loadtest", "tests"]
+        .map(|name| Path::new(GATEWAY).with_file_name(name));
+    for file in top.into_iter().flat_map(tree).filter(|file| is_source(file)) {
+        let folder = file.parent().unwrap();
+        assert!(read_dir(folder).unwrap().count() <= 20, "{} needs a folder for one of its subjects", folder.display());
+    }
+}
+
+#[test]
+fn log_lines_name_upstreams_and_registries_by_their_labels() {
+    for file in tree(GATEWAY.into()).into_iter().filter(|file| is_source(file) && !file.ends_with("conventions.rs")) {
+        let text = read_to_string(&file).unwrap();
+        for field in ["upstream = %", "registry = %"] {
+            let mut values = text.split(field).skip(1).filter_map(|rest| rest.split(',').next());
+            assert!(values.all(|value| value.ends_with("label")), "`{field}` in {}", file.display());
+        }
+    }
+}
+
+#[test]
+fn no_crate_of_the_gateway_depends_on_raft_or_the_state_machine() {
+    for file in tree(GATEWAY.into()).into_iter().filter(|file| file.ends_with("Cargo.toml")) {
+        let manifest = read_to_string(&file).unwrap();
+        let dependencies = manifest.split("[dev-dependencies]").next().unwrap();
+        for name in ["openraft", "redb", "roadstead-node", "roadstead-state"] {
+            assert!(!dependencies.contains(name), "{name} in {}", file.display());
+        }
+    }
+}

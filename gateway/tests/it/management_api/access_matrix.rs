@@ -1,0 +1,279 @@
+//! The access matrix: every endpoint with every role, in the caller's group and in another one. An endpoint without a
+//! case fails the test.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use roadstead_api::endpoints::Operation;
+use roadstead_api_server::endpoints;
+use roadstead_loadtest::image::Image;
+use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
+use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::{Command, CreateRegistry};
+use roadstead_proto::metadata::outcome::Outcome;
+use serde_json::{Value, json};
+
+use super::{ManagementWorld, v4};
+use crate::support::world::{World, manifest};
+
+/// The objects that an endpoint accesses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum About {
+    /// The objects of a group.
+    Group,
+    /// No specific group: every authenticated caller sees their own objects.
+    Everyone,
+    /// The whole cluster; only for admins.
+    Cluster,
+}
+
+/// A call that succeeds once for every authorized role.
+struct Case {
+    about: About,
+    path: String,
+    body: Option<Value>,
+}
+
+impl Case {
+    fn new(about: About, path: String, body: Option<Value>) -> Self {
+        Self { about, path, body }
+    }
+}
+
+/// Objects of a group that only a single call uses.
+#[derive(Clone, Copy)]
+struct Objects {
+    number: u64,
+    registry: u64,
+    upstream: u64,
+    /// An upstream that belongs to no registry.
+    loose: u64,
+    link: u64,
+}
+
+static NUMBERS: AtomicU64 = AtomicU64::new(1);
+
+impl ManagementWorld {
+    async fn does(&self, command: Command) -> Outcome {
+        self.world.meta.propose(command).await.unwrap()
+    }
+
+    async fn create_upstream(&self, registry: u64, number: u64, name: &str) -> (u64, u64) {
+        // All upstreams have the same URL. The accounts differ, because a group must not have two identical upstreams.
+        let mut settings = UpstreamSettings::new(name, self.world.upstream().url().parse().unwrap());
+        settings.credentials = Some(World::credentials(&format!("{name}{number}"), "p"));
+        let create = Command::CreateUpstream { registry: RegistryId(registry), settings, at_most: 9 };
+        match self.does(create).await {
+            Outcome::UpstreamCreated { upstream, link, .. } => (upstream.0, link.0),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn objects(&self, group: u64) -> Objects {
+        let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
+        let create = CreateRegistry {
+            group: GroupRef::Id(GroupId(group)),
+            create_group: false,
+            name: format!("r{number}").parse().unwrap(),
+            description: None,
+            at_most: usize::MAX,
+        };
+        let Outcome::RegistryCreated { registry, .. } = self.does(Command::CreateRegistry(create)).await else {
+            panic!("a registry")
+        };
+        let (upstream, link) = self.create_upstream(registry.0, number, "a").await;
+        let (loose, its_link) = self.create_upstream(registry.0, number, "b").await;
+        self.does(Command::Unlink(LinkId(its_link))).await;
+        Objects { number, registry: registry.0, upstream, loose, link }
+    }
+
+    /// Deletes the remaining objects of a call, because thousands of them would slow down every step.
+    async fn clear(&self, objects: Objects) {
+        let loose = Command::DeleteUpstream(UpstreamId(objects.loose));
+        for command in [loose, Command::DeleteRegistry(RegistryId(objects.registry))] {
+            let _ = self.world.meta.propose(command).await;
+        }
+    }
+
+    /// The id of a cached entry of an upstream of the group.
+    async fn cached_entry(&self, objects: &Objects) -> String {
+        let name = format!("matrix/n{}", objects.number);
+        self.world.upstream().push(&name, "1", &Image::builder(objects.number).layers(&[10]).build());
+        let path = manifest(&name, "1");
+        let url = format!("{}/v2/virtual_registries/container/{}/{path}", self.world.base(), objects.registry);
+        // The pull only succeeds once this gateway has received the new configuration.
+        let pulled = async || self.world.get_url(&url).await.status == 200;
+        crate::support::world::eventually("the gateway has received the new registry", pulled).await;
+        self.world.tag_recorded_at(UpstreamId(objects.upstream), &name, "1").await;
+        let listed = self.admin().get(&v4(&format!("upstreams/{}/cache_entries", objects.upstream))).await;
+        listed.body[0]["id"].as_str().unwrap().to_owned()
+    }
+
+    async fn policy(&self, group: u64, wait_until_available: bool) {
+        let group = GroupId(group);
+        let _ = self.world.meta.propose(Command::DeleteCleanupPolicy(group)).await;
+        if wait_until_available {
+            self.does(Command::CreateCleanupPolicy { group, settings: CleanupSettings::default() }).await;
+        }
+    }
+
+    /// Creates an object as an admin and returns its id.
+    async fn made(&self, path: &str, body: Value) -> u64 {
+        let made = self.admin().post(path, body).await;
+        assert_eq!(made.status, 201, "{path}: {made:?}");
+        made.id()
+    }
+
+    async fn provider(&self, number: u64) -> u64 {
+        self.made("/api/v1/identity_providers", provider(number)).await
+    }
+
+    async fn case(&self, endpoint: &Operation, group: u64, objects: Objects) -> Case {
+        let Objects { number, registry, upstream, loose, link } = objects;
+        let filled = |id: &str| endpoint.path.replace("{id}", id).replace("{*id}", id);
+        let of = |id: u64, body: Option<Value>| Case::new(About::Group, filled(&id.to_string()), body);
+        let admins = |path: String, body: Option<Value>| Case::new(About::Cluster, path, body);
+        let plain = endpoint.path.to_owned();
+        let address = json!({ "url": format!("http://127.0.0.1:1/{number}"), "name": format!("n{number}") });
+        let name = json!({ "name": format!("n{number}") });
+        match endpoint.id {
+            "R1" | "U1" | "G3" => of(group, None),
+            "R2" => of(group, Some(name)),
+            "R3" | "R5" | "R6" | "U3" | "VR2" => of(registry, None),
+            "R4" => of(registry, Some(name)),
+            "VR3" => of(registry, Some(json!({ "anonymous_pull": true }))),
+            "VR4" => of(registry, Some(json!({ "upstream_ids": [loose, upstream] }))),
+            "U2" => of(group, Some(address)),
+            "U4" | "VU4" => of(registry, Some(address)),
+            "U5" | "U7" | "U8" | "C1" | "VU2" | "RU1" => of(upstream, None),
+            "U6" => of(upstream, Some(name)),
+            "U9" => of(upstream, Some(json!({}))),
+            "VU3" => of(upstream, Some(json!({ "on_error": "next" }))),
+            "RU2" => of(upstream, Some(json!({ "rules": [] }))),
+            "RU3" => Case::new(About::Group, format!("{}?rule=deny+a", filled(&upstream.to_string())), None),
+            "AD1" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
+            "A1" | "VU5" => {
+                let body = json!({ "registry_id": registry, "upstream_id": loose });
+                Case::new(About::Group, plain, Some(body))
+            }
+            "A2" => of(link, Some(json!({ "position": 1 }))),
+            "A3" => of(link, None),
+            "C2" => Case::new(About::Group, filled(&self.cached_entry(&objects).await), None),
+            "P-get" | "P-delete" => {
+                self.policy(group, true).await;
+                of(group, None)
+            }
+            "P-patch" => {
+                self.policy(group, true).await;
+                of(group, Some(json!({ "enabled": true })))
+            }
+            "P-post" => {
+                self.policy(group, false).await;
+                of(group, Some(json!({})))
+            }
+            "G1" | "W1" | "E1" => Case::new(About::Everyone, plain, None),
+            "AC1" => Case::new(About::Everyone, plain, None),
+            "CL1" => admins(plain, None),
+            "G2" => admins(plain, Some(json!({ "path": format!("g{number}") }))),
+            "G4" => {
+                let made = self.made("/api/v1/groups", json!({ "path": format!("g{number}") })).await;
+                admins(filled(&made.to_string()), None)
+            }
+            "VU6" => {
+                let body = json!({ "group_id": group, "url": address["url"], "name": address["name"] });
+                Case::new(About::Group, plain, Some(body))
+            }
+            "T4" => Case::new(About::Everyone, plain, Some(json!({}))),
+            "X3" => Case::new(About::Everyone, plain, None),
+            "X1" | "X2" => {
+                let path = format!("{plain}?registry_id={registry}&image=library/alpine:3.20");
+                Case::new(About::Group, path, None)
+            }
+            "VR1" | "VU1" | "L1" | "L2" | "ST1" | "ST4" => {
+                Case::new(About::Group, format!("{plain}?group_id={group}"), None)
+            }
+            "TR1" | "TR2" | "TR3" | "TR4" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
+            "T1" => admins(format!("{plain}?group_id={group}"), None),
+            "K1" | "S1" | "I1-list" | "I2-list" | "I3-delete" => admins(plain, None),
+            "WU1" | "WU3" => of(registry, Some(json!({ "images": ["a"] }))),
+            "IM1" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
+            "IM2" => Case::new(About::Group, format!("{}?image=a", filled(&registry.to_string())), None),
+            "IM3" => of(upstream, Some(json!({ "image": "a" }))),
+            "WU2" | "WU4" => of(registry, None),
+            "ST3" => admins(plain, None),
+            "K2" | "S2" | "ST2" | "T5" => admins(plain, Some(json!({}))),
+            "T2" => admins(plain, Some(token(number, group))),
+            "T3" | "T6" => admins(filled(&self.made("/api/v1/tokens", token(number, group)).await.to_string()), None),
+            "K3" => admins(filled(&self.made("/api/v1/signing_keys", json!({})).await.to_string()), None),
+            "I1-create" => admins(plain, Some(provider(number))),
+            "I1-show" | "I1-delete" => admins(filled(&self.provider(number).await.to_string()), None),
+            "I1-replace" => admins(filled(&self.provider(number).await.to_string()), Some(provider(number))),
+            "I2-create" => admins(plain, Some(rule(self.provider(number).await, group))),
+            "I2-show" | "I2-delete" | "I2-replace" => {
+                let rule = rule(self.provider(number).await, group);
+                let made = self.made("/api/v1/claim_rules", rule.clone()).await;
+                admins(filled(&made.to_string()), (endpoint.id == "I2-replace").then_some(rule))
+            }
+            "I3-show" | "I3-replace" => {
+                let rules = json!([{ "project": "a/**", "group_id": group, "role": "reader" }]);
+                let body = json!({ "url": "https://gitlab.example", "rules": rules });
+                assert_eq!(self.admin().put("/api/v1/gitlab", body.clone()).await.status, 200);
+                admins(plain, (endpoint.id == "I3-replace").then_some(body))
+            }
+            other => panic!("no case says who may call {other} ({} {})", endpoint.method, endpoint.path),
+        }
+    }
+}
+
+fn token(number: u64, group: u64) -> Value {
+    json!({ "name": format!("t{number}"), "group_id": group, "role": "reader" })
+}
+
+fn provider(number: u64) -> Value {
+    json!({ "name": format!("p{number}"), "kind": "generic", "issuer": "https://i.example", "audience": "a" })
+}
+
+fn rule(provider: u64, group: u64) -> Value {
+    json!({ "provider_id": provider, "claims": { "sub": "a" }, "group_id": group, "role": "reader" })
+}
+
+/// The expected status for a role of group 1, in the order of checks that the API contract defines.
+fn expected(endpoint: &Operation, about: About, role: Option<Role>, group: u64) -> u16 {
+    let Some(role) = role else { return 401 };
+    let may = match about {
+        _ if role == Role::Admin => true,
+        About::Everyone => true,
+        About::Cluster => false,
+        About::Group if group != 1 => return 404,
+        About::Group => role >= endpoint.role,
+    };
+    if may { endpoint.success.as_u16() } else { 403 }
+}
+
+#[tokio::test]
+async fn every_role_has_exactly_its_permissions() {
+    let office = ManagementWorld::open().await;
+    let callers = [
+        (None, None),
+        (Some("rst_reader"), Some(Role::Reader)),
+        (Some("rst_maintainer"), Some(Role::Maintainer)),
+        (Some("rst_admin"), Some(Role::Admin)),
+    ];
+    let mut calls = 0;
+    for endpoint in endpoints() {
+        for (token, role) in callers {
+            for group in [1, 2] {
+                let objects = office.objects(group).await;
+                let Case { about, path, body } = office.case(&endpoint, group, objects).await;
+                let reply = office.client(token).call(endpoint.method.clone(), &path, body).await;
+                let expected = expected(&endpoint, about, role, group);
+                assert_eq!(reply.status, expected, "{} {path} as {token:?}: {:?}", endpoint.id, reply.body);
+                office.clear(objects).await;
+                calls += 1;
+            }
+        }
+    }
+    assert!(calls > 400, "{calls}");
+}

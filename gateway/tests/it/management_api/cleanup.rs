@@ -1,0 +1,259 @@
+//! Endpoints P: the cleanup policy of a group.
+
+use std::time::Duration;
+
+use roadstead_loadtest::image::Image;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::{Command, EndCleanup};
+use roadstead_proto::metadata::outcome::{CleanupProgress, Outcome};
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{MetaError, MetaStore as _};
+use roadstead_proto::time::Timestamp;
+use serde_json::{Value, json};
+
+use super::{ManagementWorld, Reply, is_time, v4};
+use crate::support::world::{World, blob, eventually, manifest};
+
+const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";
+
+#[tokio::test]
+async fn a_policy_is_created_changed_and_deleted() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    let reader = office.reader();
+    reader.get(POLICY).await.not_found();
+    let created = maintainer.post(POLICY, json!({})).await;
+    assert_eq!(created.status, 201);
+    assert_eq!(
+        Reply::keys(&created.body),
+        [
+            "cadence",
+            "created_at",
+            "enabled",
+            "failure_message",
+            "group_id",
+            "keep_n_days_after_download",
+            "last_run_at",
+            "last_run_deleted_entries_count",
+            "last_run_deleted_size",
+            "last_run_detailed_metrics",
+            "next_run_at",
+            "notify_on_failure",
+            "notify_on_success",
+            "status",
+            "updated_at",
+        ]
+    );
+    for (name, value) in [
+        ("enabled", json!(false)),
+        ("keep_n_days_after_download", json!(30)),
+        ("cadence", json!(7)),
+        ("status", json!("scheduled")),
+        ("next_run_at", Value::Null),
+        ("last_run_detailed_metrics", json!({})),
+    ] {
+        assert_eq!(created.body[name], value, "{name}");
+    }
+    maintainer.post(POLICY, json!({})).await.refused("group", "already has a cleanup policy");
+    let on = json!({ "enabled": true, "cadence": "1", "keep_n_days_after_download": 365, "notify_on_failure": true });
+    let changed = maintainer.patch(POLICY, on).await;
+    assert_eq!((changed.status, &changed.body["cadence"]), (200, &json!(1)));
+    assert_eq!(
+        (&changed.body["keep_n_days_after_download"], &changed.body["notify_on_failure"]),
+        (&json!(365), &json!(true))
+    );
+    assert!(is_time(&changed.body["next_run_at"]));
+    assert_eq!(reader.get(POLICY).await.body, changed.body);
+    assert_eq!(maintainer.delete(POLICY).await.status, 204);
+    maintainer.delete(POLICY).await.not_found();
+    maintainer.patch(POLICY, json!({ "enabled": true })).await.not_found();
+}
+
+#[tokio::test]
+async fn invalid_policy_periods_are_refused() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    for days in [0, 366, -1] {
+        let refused = maintainer.post(POLICY, json!({ "keep_n_days_after_download": days })).await;
+        refused.refused("keep_n_days_after_download", "must be 1 to 365");
+    }
+    for days in [0, 2, 91] {
+        maintainer.post(POLICY, json!({ "cadence": days })).await.refused("cadence", "must be 1, 7, 14, 30 or 90");
+    }
+    maintainer.post(POLICY, json!({ "enabled": "maybe" })).await.malformed("enabled is invalid");
+    let nothing = maintainer.patch(POLICY, json!({})).await;
+    assert!(nothing.body["error"].as_str().unwrap().ends_with("at least one parameter must be provided"));
+}
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Pulls everything of an image, like a client with an empty store.
+async fn pull(world: &World, image: &Image, tag: &str) {
+    let mut paths = vec![manifest("a", tag), manifest("a", image.digest())];
+    paths.extend(image.blobs().map(|content| blob("a", content.digest())));
+    for path in paths {
+        assert_eq!(world.get(&path).await.status, 200, "{path}");
+    }
+    for content in image.blobs() {
+        world.settle(content.digest()).await;
+    }
+    world.tag_recorded("a", tag).await;
+}
+
+/// A group whose cache is cleaned every day, with images that were pulled once.
+async fn with_images<const N: usize>(tags: [&str; N]) -> (ManagementWorld, [Image; N]) {
+    let office = ManagementWorld::open().await;
+    let mut seed = 0;
+    let images = tags.map(|_| {
+        seed += 1;
+        Image::builder(seed).layers(&[1000 * seed]).build()
+    });
+    for (tag, image) in tags.iter().zip(&images) {
+        office.world.upstream().push("a", tag, image);
+        pull(&office.world, image, tag).await;
+    }
+    let policy = json!({ "enabled": true, "cadence": 1, "notify_on_success": true, "notify_on_failure": true });
+    assert_eq!(office.maintainer().post(POLICY, policy).await.status, 201);
+    (office, images)
+}
+
+/// Waits until a run has ended, and returns the policy.
+async fn after_a_run(office: &ManagementWorld) -> Value {
+    let has_run = async || is_time(&office.reader().get(POLICY).await.body["last_run_at"]);
+    eventually("a cleanup has run", has_run).await;
+    office.reader().get(POLICY).await.body
+}
+
+async fn cached(office: &ManagementWorld) -> usize {
+    office.reader().get(&v4("upstreams/1/cache_entries?per_page=100")).await.each("id").len()
+}
+
+#[tokio::test]
+async fn used_images_are_kept_completely_and_unused_ones_removed() {
+    let (mut office, [old, used]) = with_images(["old", "used"]).await;
+    assert_eq!(cached(&office).await, 8, "of each a tag, a manifest, a configuration and a layer");
+    office.world.clock.advance(32 * DAY);
+    // This client has the whole image, and only requests the digest of the tag.
+    assert_eq!(office.world.head(&manifest("a", "used")).await.status, 200);
+    office.world.restart().await;
+
+    let policy = after_a_run(&office).await;
+    let size = old.manifest().bytes().len() as u64 + old.blobs().map(|content| content.size()).sum::<u64>();
+    let detailed = json!({ "container": { "deleted_entries_count": 4, "deleted_size": size } });
+    for (name, value) in [
+        ("status", json!("scheduled")),
+        ("failure_message", Value::Null),
+        ("last_run_deleted_entries_count", json!(4)),
+        ("last_run_deleted_size", json!(size)),
+        ("last_run_detailed_metrics", detailed),
+        ("last_run_at", json!("1970-02-02T00:16:40.000Z")),
+        ("next_run_at", json!("1970-02-03T00:16:40.000Z")),
+    ] {
+        assert_eq!(policy[name], value, "{name}");
+    }
+    assert_eq!(cached(&office).await, 4);
+    let told = async || {
+        let records = office.admin().get("/api/v1/audit?kind=change").await.body;
+        records.as_array().is_some_and(|records| {
+            records.iter().any(|record| {
+                record["action"] == "cleanup_policy.run"
+                    && record["principal"]["kind"] == "system"
+                    && record["outcome"] == "ok"
+            })
+        })
+    };
+    eventually("the cleanup is in the audit log", told).await;
+    assert!(office.world.counted("roadstead_cleanup_entries_total", " 4").await);
+
+    let world = &office.world;
+    world.upstream().stop().await;
+    pull(world, &used, "used").await;
+    world.upstream().resume().await.unwrap();
+    pull(world, &old, "old").await;
+    eventually("the image is cached again", async || cached(&office).await == 8).await;
+}
+
+#[tokio::test]
+async fn the_least_recently_used_entries_are_removed_over_quota() {
+    let mut office = ManagementWorld::open().await;
+    let images = [1, 2].map(|seed| Image::builder(seed).layers(&[1000 * seed]).build());
+    for (tag, image) in ["old", "new"].iter().zip(&images) {
+        office.world.clock.advance(3 * DAY);
+        office.world.upstream().push("a", tag, image);
+        pull(&office.world, image, tag).await;
+    }
+    // Each image has a tag, a manifest, a configuration and a layer.
+    office.world.limits.entries_per_group = 7;
+    office.world.restart().await;
+    eventually("the old image is removed", async || cached(&office).await == 4).await;
+    office.world.upstream().stop().await;
+    pull(&office.world, &images[1], "new").await;
+}
+
+#[tokio::test]
+async fn images_of_a_group_far_over_quota_are_served_and_not_stored() {
+    let (mut office, [used]) = with_images(["used"]).await;
+    office.world.limits.entries_per_group = 2;
+    office.world.restart().await;
+    let world = &office.world;
+    eventually("the quota was checked", async || world.counted("roadstead_cleanups_total", "done").await).await;
+    let image = Image::builder(99).layers(&[1000]).build();
+    world.upstream().push("a", "new", &image);
+    assert_eq!(world.get(&manifest("a", "new")).await.digest(), image.digest());
+    world.upstream().push("a", "alias", &image);
+    world.upstream().push("b", "used", &used);
+    for path in [manifest("a", "alias"), blob("a", image.layers()[0].digest()), blob("b", used.layers()[0].digest())] {
+        assert_eq!(world.get(&path).await.status, 200, "{path}");
+    }
+    // A gateway stops when everything is recorded.
+    office.world.restart().await;
+    assert_eq!(cached(&office).await, 4, "only the image that is in use");
+}
+
+#[tokio::test]
+async fn another_gateway_continues_an_interrupted_cleanup() {
+    let (mut office, _) = with_images(["old"]).await;
+    office.world.clock.advance(32 * DAY);
+    // Simulates a gateway that starts a cleanup and then dies.
+    let begun = office.world.meta.propose(Command::BeginCleanup { group: GroupId(1), keep: None }).await.unwrap();
+    assert_eq!(office.reader().get(POLICY).await.body["status"], "running");
+    office.world.clock.advance(limits::CLEANUP_SILENCE_MAX);
+    office.world.restart().await;
+    assert_eq!(after_a_run(&office).await["last_run_deleted_entries_count"], 4);
+    let Outcome::Cleaned(CleanupProgress { run, .. }) = begun else { panic!("progress, and not {begun:?}") };
+    let late =
+        office.world.meta.propose(Command::DropUnused { group: GroupId(1), run, confirmed: Timestamp(u64::MAX) }).await;
+    assert_eq!(late, Err(MetaError::Refused(Refusal::LeaseLost)));
+}
+
+#[tokio::test]
+async fn only_one_gateway_runs_the_cleanup() {
+    let (office, _) = with_images(["old"]).await;
+    let world = &office.world;
+    world.clock.advance(32 * DAY);
+    let (second, third) = tokio::join!(world.gateway_named("second"), world.gateway_named("third"));
+    let done = async || {
+        let counted = [&second, &third].map(|gateway| gateway.counted("roadstead_cleanups_total", "done"));
+        futures::future::join_all(counted).await.into_iter().filter(|counted| *counted).count()
+    };
+    eventually("the cleanup has ended", async || done().await > 0).await;
+    assert_eq!(done().await, 1);
+    assert_eq!(after_a_run(&office).await["last_run_deleted_entries_count"], 4);
+}
+
+#[tokio::test]
+async fn a_failed_cleanup_is_reported() {
+    let office = ManagementWorld::open().await;
+    office.maintainer().post(POLICY, json!({ "enabled": true })).await;
+    let group = GroupId(1);
+    office.world.clock.advance(7 * DAY);
+    let begun = office.world.meta.propose(Command::BeginCleanup { group, keep: None }).await.unwrap();
+    let Outcome::Cleaned(CleanupProgress { run, .. }) = begun else { panic!("progress, and not {begun:?}") };
+    let failure = Some("the metadata is damaged".to_owned());
+    let end = EndCleanup { group, run, deleted_entries: 3, deleted_bytes: 1000, failure };
+    office.world.meta.propose(Command::EndCleanup(end)).await.unwrap();
+    let body = office.reader().get(POLICY).await.body;
+    assert_eq!((&body["status"], &body["failure_message"]), (&json!("failed"), &json!("the metadata is damaged")));
+    assert_eq!((&body["last_run_deleted_entries_count"], &body["last_run_deleted_size"]), (&json!(3), &json!(1000)));
+}

@@ -1,0 +1,6 @@
+//! Endpoints that explain pulls.
+
+mod activity;
+mod explain;
+mod failures;
+mod why;

@@ -1,0 +1,300 @@
+//! The stories of failed pulls: their causes, their steps, and who reads what.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use roadstead_base::telemetry::Telemetry;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::token::{Role, TokenHash};
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::{Command, PutToken};
+use roadstead_proto::time::Timestamp;
+use serde_json::{Value, json};
+
+use crate::management_api::{ApiClient, ManagementWorld};
+use crate::support::answer::{Answer, read};
+use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
+
+impl ApiClient<'_> {
+    async fn why(self, text: &str) -> Value {
+        let text: String = url::form_urlencoded::byte_serialize(text.as_bytes()).collect();
+        let reply = self.get(&format!("/api/v1/why?text={text}")).await;
+        assert_eq!(reply.status, 200, "{:?}", reply.body);
+        reply.body
+    }
+
+    /// Waits until a story fits the text, and returns it.
+    async fn story(self, text: &str) -> Value {
+        eventually("the story has arrived", async || self.why(text).await["stories"] != json!([])).await;
+        self.why(text).await["stories"][0].clone()
+    }
+}
+
+fn id(answer: &Answer) -> &str {
+    answer.header("x-request-id")
+}
+
+fn texts(of: &Value) -> Vec<&str> {
+    of["steps"].as_array().unwrap().iter().map(|step| step["text"].as_str().unwrap()).collect()
+}
+
+async fn with_image() -> (ManagementWorld, Image) {
+    let office = ManagementWorld::open().await;
+    let image = Image::builder(1).layers(&[300_000]).build();
+    office.world.upstream().push("a", "1", &image);
+    (office, image)
+}
+
+#[tokio::test]
+async fn a_story_continues_the_steps_that_were_explained() {
+    let world = World::with(vec![Config::default(), Config::default()], |settings| {
+        settings[0].name = "first".to_owned();
+        settings[1].name = "second".to_owned();
+    })
+    .await;
+    let office = ManagementWorld::over(world).await;
+    office.world.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
+    let explained = office.reader().get("/api/v1/explain?registry_id=1&image=a/b:1").await.body;
+    let answer = office.world.get(&manifest("a/b", "1")).await;
+    let story = office.maintainer().story(id(&answer)).await;
+    let expected = [
+        "The pull is allowed, from these upstreams in order: `first`, `second`.",
+        "It is not in the cache.",
+        "Upstream `first` is asked.",
+        "Upstream `first` does not have it.",
+        "Upstream `second` is asked.",
+        "Upstream `second` fails: responded with 500 Internal Server Error.",
+        "The client gets 502 Bad Gateway.",
+    ];
+    assert_eq!(texts(&story), expected);
+    assert_eq!(texts(&explained), expected[..3]);
+    assert_eq!((&story["summary"], &story["status"]), (&expected[5].into(), &502.into()));
+}
+
+#[tokio::test]
+async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
+    let world = World::with(vec![Config::default()], |settings| settings[0].name = "confidential".to_owned()).await;
+    let office = ManagementWorld::over(world).await;
+    let world = &office.world;
+    let image = Image::builder(1).layers(&[300_000]).build();
+    world.upstream().push("a", "1", &image);
+    let own = json!({ "name": "ours", "url": world.upstream().url() });
+    assert_eq!(office.other_maintainer().post("/api/v1/registries/2/upstreams", own).await.status, 201);
+    world.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
+    let layer = crate::support::world::blob("a", image.layers()[0].digest());
+    let _first = world.begin(&layer).await;
+    let url = format!("{}/v2/virtual_registries/container/2/{layer}", world.base());
+    let joined = world.send(Method::GET, &url, &[]).await.unwrap();
+    assert_eq!(joined.status(), 200);
+    let request = joined.headers()["x-request-id"].to_str().unwrap().to_owned();
+    world.upstream().stop().await;
+    assert!(joined.bytes().await.is_err());
+    let story = office.other_maintainer().story(&request).await.to_string();
+    assert!(story.contains("`ours`") && !story.contains("confidential"), "{story}");
+}
+
+#[tokio::test]
+async fn each_answer_of_an_upstream_has_its_cause() {
+    for (fault, cause) in [
+        (Fault::new(Effect::Disconnect), "upstream_unavailable"),
+        (Fault::status(504, "UNKNOWN"), "upstream_timeout"),
+        (Fault::status(429, "TOOMANYREQUESTS"), "rate_limit"),
+        (Fault::status(451, "DENIED"), "upstream_refusal"),
+        (Fault::status(404, "MANIFEST_UNKNOWN"), "not_found"),
+        (Fault::new(Effect::Corrupt { at: 5 }), "damaged_content"),
+    ] {
+        let (office, _) = with_image().await;
+        office.world.upstream().set_faults([fault.on_manifests()]);
+        // The second one gets an answer that is remembered, or meets a pause.
+        for _ in 0..2 {
+            let answer = office.world.get(&manifest("a", "1")).await;
+            assert_eq!(office.reader().story(id(&answer)).await["cause"], cause);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_status_line_of_a_server_error_leads_to_its_story() {
+    let (office, _) = with_image().await;
+    office.world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    let response = office.world.begin(&manifest("a", "1")).await;
+    let phrase = response.extensions().get::<hyper::ext::ReasonPhrase>().unwrap();
+    let printed = format!("received unexpected HTTP status: 502 {}", std::str::from_utf8(phrase.as_bytes()).unwrap());
+    office.world.get(&manifest("newer", "1")).await;
+    let why = office.reader().why(&printed).await;
+    assert_eq!((&why["stories"][0]["repository"], &why["is_certain"]), (&"a".into(), &true.into()));
+    assert_eq!(office.maintainer().why("502 Bad Gateway").await["is_certain"], false);
+}
+
+#[tokio::test]
+async fn a_pull_that_succeeds_has_no_story_and_neither_has_a_challenge() {
+    let office = ManagementWorld::over(World::closed().await).await;
+    let image = Image::builder(1).layers(&[1000]).build();
+    office.world.upstream().push("a", "1", &image);
+    for path in [manifest("a", "1"), blob("a", image.layers()[0].digest())] {
+        assert_eq!(office.world.get(&path).await.status, 401);
+        let signed_in = office.world.request(Method::GET, &path, &[("authorization", "Bearer rst_reader")]).await;
+        assert_eq!(signed_in.status, 200);
+    }
+    assert_eq!(office.admin().why("").await["stories"], json!([]));
+}
+
+#[tokio::test]
+async fn a_damaged_layer_is_found_by_what_docker_prints() {
+    let (office, image) = with_image().await;
+    office.world.upstream().set_faults([Fault::new(Effect::Corrupt { at: 5 })]);
+    let response = office.world.begin(&blob("a", image.layers()[0].digest())).await;
+    assert!(response.status() == 502 || read(response).await.is_err());
+    let story = office.reader().story("1: Pulling from virtual_registries/container/1/a\nunexpected EOF").await;
+    assert_eq!((&story["cause"], &story["failed"]), (&"damaged_content".into(), &true.into()));
+}
+
+#[tokio::test]
+async fn a_layer_is_found_by_the_digest_that_skopeo_prints() {
+    let (office, image) = with_image().await;
+    let layer = image.layers()[0].digest();
+    office.world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    office.world.get(&blob("a", layer)).await;
+    let newer = office.world.get(&manifest("newer", "1")).await;
+    office.reader().story(id(&newer)).await;
+    let why = office
+        .reader()
+        .why(&format!("reading blob {layer}: invalid status code from registry 502 (Bad Gateway)"))
+        .await;
+    assert_eq!((&why["stories"][0]["operation"], &why["is_certain"]), (&"blob".into(), &true.into()));
+}
+
+/// After the first request, the gateway sends the password without waiting for a challenge.
+async fn with_password() -> ManagementWorld {
+    let config = Config { auth: Auth::Basic(Credentials::new("robot", "hunter2")), ..Config::default() };
+    let credentials = Some(World::credentials("robot", "hunter2"));
+    let world = World::with(vec![config], |settings| settings[0].credentials = credentials).await;
+    assert_eq!(world.get(&manifest("first", "1")).await.status, 404);
+    ManagementWorld::over(world).await
+}
+
+#[tokio::test]
+async fn a_story_distinguishes_denied_access_from_a_missing_tag() {
+    let office = with_password().await;
+    office.world.upstream().set_faults([Fault::status(403, "DENIED").on_manifests()]);
+    let story = office.reader().story(id(&office.world.get(&manifest("a", "1")).await)).await;
+    assert!(texts(&story).iter().any(|text| text.contains("denies access")), "{story}");
+}
+
+#[tokio::test]
+async fn credentials_that_an_upstream_repeats_reach_neither_the_client_nor_the_story() {
+    for secret in ["hunter2", "cm9ib3Q6aHVudGVyMg==", "cm9ib3Q6aHVudGVyMg%3D%3D"] {
+        let office = with_password().await;
+        office.world.upstream().set_faults([Fault::bare_status(451, &format!("blocked for {secret}")).on_manifests()]);
+        let answer = office.world.get(&manifest("a", "1")).await;
+        let story = office.admin().story(id(&answer)).await;
+        assert_eq!(story["cause"], "upstream_refusal");
+        assert!(!answer.message().contains(secret) && !story.to_string().contains(secret), "{story}");
+    }
+}
+
+#[tokio::test]
+async fn a_download_that_is_resumed_leaves_a_story() {
+    let (office, image) = with_image().await;
+    office.world.upstream().set_faults([Fault::new(Effect::Reset { after: 100_000 }).on(Kind::BlobGet).times(1)]);
+    assert_eq!(office.world.get(&blob("a", image.layers()[0].digest())).await.status, 200);
+    let story = office.reader().story("a").await;
+    assert_eq!((&story["cause"], &story["failed"]), (&"upstream_unavailable".into(), &false.into()));
+}
+
+#[tokio::test]
+async fn a_full_disk_fails_no_pull_and_leaves_a_story() {
+    let office = ManagementWorld::over(World::start().await.with_full_disk().await).await;
+    let image = Image::builder(1).layers(&[20_000_000]).build();
+    office.world.upstream().push("a", "1", &image);
+    assert_eq!(office.world.get(&blob("a", image.layers()[0].digest())).await.status, 200);
+    let story = office.reader().story("a").await;
+    assert_eq!((&story["cause"], &story["failed"]), (&"storage".into(), &false.into()));
+    let why = office.reader().why("1: Pulling from a\nwrite /var/lib/docker/tmp/1: no space left on device").await;
+    assert_eq!((&why["cause"], &why["stories"]), (&"client_disk_full".into(), &json!([])));
+}
+
+#[tokio::test]
+async fn the_story_of_a_download_that_a_drain_ended_outlasts_its_gateway() {
+    let (office, image) = with_image().await;
+    let (mut config, components) = office.world.parts("stopping", Telemetry::new().unwrap());
+    config.drain_timeout = Duration::from_millis(50);
+    let stopping = OtherGateway::start("stopping", config, components).await;
+    office.world.upstream().set_faults([Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet)]);
+    let url = stopping.url(&blob("a", image.layers()[0].digest()));
+    let response = crate::support::world::client().get(url).send().await.unwrap();
+    stopping.stop().await;
+    assert!(read(response).await.is_err());
+    let why = office.reader().why("a").await;
+    assert_eq!((&why["cause"], &why["stories"][0]["gateway"]), (&"gateway_stopped".into(), &"stopping".into()));
+}
+
+#[tokio::test]
+async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
+    let office = ManagementWorld::over(World::closed().await).await;
+    let hash = TokenHash::of("rst_old");
+    let put = PutToken {
+        name: "old".into(),
+        hash,
+        group: GroupId(2),
+        role: Role::Reader,
+        expires_at: Some(Timestamp(1_001_000)),
+    };
+    office.world.meta.propose(Command::PutToken(put)).await.unwrap();
+    let old = office.client(Some("rst_old"));
+    eventually("the gateway has the token", async || old.get("/api/v1/whoami").await.status == 200).await;
+    office.world.clock.advance(Duration::from_secs(2));
+    let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", office.world.base());
+    let answer = office.world.request_url(Method::GET, &url, &[("authorization", "Bearer rst_old")]).await;
+    assert!(answer.message().contains("unknown, revoked or expired"));
+    let story = office.other_maintainer().story(id(&answer)).await;
+    assert_eq!(story["summary"], "The client's token has expired at 1970-01-01T00:16:41.000Z.");
+    assert_eq!(story["principal"], "token:old");
+    assert_eq!(office.maintainer().why(id(&answer)).await["cause"], Value::Null);
+}
+
+#[tokio::test]
+async fn each_role_reads_its_part_of_a_story() {
+    let (office, _) = with_image().await;
+    office.world.upstream().set_faults([Fault::new(Effect::Disconnect)]);
+    let pull = async |token: &str| {
+        let header = format!("Bearer {token}");
+        office.world.request(Method::GET, &manifest("a", "1"), &[("authorization", &header)]).await
+    };
+    let of_colleague = pull("rst_maintainer").await;
+    let seen = async |client: ApiClient<'_>, answer| {
+        let story = client.story(id(answer)).await;
+        let has_detail = story["steps"].as_array().unwrap().iter().any(|step| !step["detail"].is_null());
+        (story["principal"].clone(), story["client"].clone(), has_detail)
+    };
+    let named = |name: &str| (json!(format!("token:{name}")), json!("127.0.0.1"), false);
+    assert!(seen(office.admin(), &of_colleague).await.2);
+    assert_eq!(seen(office.maintainer(), &of_colleague).await, named("rst_maintainer"));
+    assert_eq!(seen(office.reader(), &of_colleague).await, (Value::Null, Value::Null, false));
+    for text in ["", "502 Bad Gateway", "502 Bad Gateway (request invented)"] {
+        assert_eq!(office.reader().why(text).await["stories"], json!([]), "a reader lists only its own");
+    }
+    for client in [office.other_maintainer(), office.client(None)] {
+        let why = client.why(id(&of_colleague)).await;
+        assert_eq!((&why["stories"], &why["last_hour"]), (&json!([]), &json!([])));
+    }
+    let own = pull("rst_reader").await;
+    assert_eq!(seen(office.reader(), &own).await, named("rst_reader"));
+    let anonymous = office.world.get(&manifest("a", "1")).await;
+    assert_eq!(office.client(None).story(id(&anonymous)).await["principal"], "anonymous");
+    office.client(None).get("/api/v1/why?text=502+Bad+Gateway").await.unauthorized();
+}
+
+#[tokio::test]
+async fn without_a_token_the_stories_of_a_closed_registry_stay_hidden() {
+    let office = ManagementWorld::over(World::closed().await).await;
+    let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", office.world.base());
+    let token: Value = serde_json::from_slice(&office.world.get_url(&url).await.body).unwrap();
+    let header = format!("Bearer {}", token["token"].as_str().unwrap());
+    let answer = office.world.request(Method::GET, &manifest("a", "1"), &[("authorization", &header)]).await;
+    assert_eq!(office.maintainer().story(id(&answer)).await["cause"], "sign_in");
+    assert_eq!(office.client(None).why(id(&answer)).await["stories"], json!([]));
+    assert_eq!(office.client(None).why("unauthorized: the password is not a valid token").await["cause"], "sign_in");
+}

@@ -1,0 +1,148 @@
+//! Endpoints C1 and C2: cached entries.
+
+use std::sync::Arc;
+
+use roadstead_loadtest::image::Image;
+use roadstead_proto::image::digest::encode_hex;
+use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
+use roadstead_storage::testing::gate::Gate;
+use serde_json::{Value, json};
+
+use super::{ManagementWorld, Reply, is_time, v4};
+use crate::support::world::{StoreKind, World, blob, eventually, manifest};
+
+const ENTRIES: &str = "upstreams/1/cache_entries";
+
+impl ManagementWorld {
+    /// Pulls an image by its tag, and one of its layers.
+    async fn pulled(&self, repository: &str, seed: u64) -> Image {
+        let image = Image::builder(seed).layers(&[1000]).build();
+        self.world.upstream().push(repository, "1", &image);
+        assert_eq!(self.world.get(&manifest(repository, "1")).await.status, 200);
+        let layer = image.blobs().last().unwrap().digest().to_owned();
+        assert_eq!(self.world.get(&blob(repository, &layer)).await.status, 200);
+        self.world.tag_recorded(repository, "1").await;
+        self.world.settle(&layer).await;
+        image
+    }
+
+    async fn entries(&self, query: &str) -> Vec<Value> {
+        let listed = self.reader().get(&v4(&format!("{ENTRIES}{query}"))).await;
+        assert_eq!(listed.status, 200, "{listed:?}");
+        listed.body.as_array().unwrap().clone()
+    }
+}
+
+#[tokio::test]
+async fn pulled_content_is_listed() {
+    let office = ManagementWorld::open().await;
+    assert_eq!(office.entries("").await, Vec::<Value>::new());
+    let image = office.pulled("team/app", 1).await;
+    let entries = office.entries("").await;
+    let mut paths: Vec<_> = entries.iter().map(|entry| entry["relative_path"].as_str().unwrap().to_owned()).collect();
+    paths.sort();
+    let layer = image.blobs().last().unwrap().digest();
+    let mut expected = [
+        format!("team/app/blobs/{layer}"),
+        "team/app/manifests/1".to_owned(),
+        format!("team/app/manifests/{}", image.digest()),
+    ];
+    expected.sort();
+    assert_eq!(paths, expected);
+    for entry in &entries {
+        assert_eq!(
+            Reply::keys(entry),
+            [
+                "content_type",
+                "created_at",
+                "downloaded_at",
+                "downloads_count",
+                "file_md5",
+                "file_sha1",
+                "group_id",
+                "id",
+                "relative_path",
+                "size",
+                "updated_at",
+                "upstream_checked_at",
+                "upstream_etag",
+                "upstream_id",
+            ]
+        );
+        assert_eq!(
+            (&entry["group_id"], &entry["upstream_id"], &entry["file_md5"]),
+            (&json!(1), &json!(1), &Value::Null)
+        );
+        assert!(is_time(&entry["created_at"]) && is_time(&entry["upstream_checked_at"]), "{entry}");
+    }
+    let tag = entries.iter().find(|entry| entry["relative_path"] == "team/app/manifests/1").unwrap();
+    assert_eq!(tag["size"], image.manifest().bytes().len());
+    assert_eq!(tag["content_type"], image.manifest().media_type());
+    assert_eq!(tag["file_sha1"].as_str().unwrap().len(), 40);
+    let id = tag["id"].as_str().unwrap();
+    assert!(id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)), "{id}");
+}
+
+fn sha1(bytes: &[u8]) -> Value {
+    use sha1::Digest as _;
+    encode_hex(&sha1::Sha1::digest(bytes)).into()
+}
+
+#[tokio::test]
+async fn the_sha1_of_a_blob_is_computed_when_it_is_listed() {
+    let store = FaultyStore::in_memory();
+    let mut world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    let office = ManagementWorld::over(world).await;
+    let image = office.pulled("team/app", 1).await;
+    let layer = image.blobs().last().unwrap();
+    let expected = sha1(&office.world.get(&blob("team/app", layer.digest())).await.body);
+    // The memory tier is empty after the restart, and the bucket does not answer.
+    world = office.world;
+    world.restart().await;
+    let office = ManagementWorld { world };
+    let gate = Gate::default();
+    store.fail_at(Op::Get, &layer.digest().replace("sha256:", ""), When::Always, FaultKind::Held(gate.clone()));
+    let of_blob = async || office.entries("?search=/blobs/").await[0]["file_sha1"].clone();
+    assert_eq!(of_blob().await, Value::Null, "the list does not wait for it for long");
+    gate.open();
+    eventually("the checksum was computed in the background", async || of_blob().await == expected).await;
+    let manifests = office.entries("?search=/manifests/1").await;
+    assert_eq!(manifests[0]["file_sha1"], sha1(image.manifest().bytes()));
+}
+
+#[tokio::test]
+async fn entries_can_be_searched_and_paginated() {
+    let office = ManagementWorld::open().await;
+    office.pulled("team/app", 1).await;
+    office.pulled("team/web", 2).await;
+    for (search, count) in [("team", 6), ("/team/app", 3), ("manifests/1", 2), ("APP", 3), ("other", 0)] {
+        assert_eq!(office.entries(&format!("?search={search}")).await.len(), count, "{search}");
+    }
+    let page = office.reader().get(&v4(&format!("{ENTRIES}?per_page=4&page=2"))).await;
+    assert_eq!((page.body.as_array().unwrap().len(), &page.headers["x-total"]), (2, &"6".parse().unwrap()));
+    assert_eq!(
+        (&page.headers["x-prev-page"], &page.headers["x-next-page"]),
+        (&"1".parse().unwrap(), &"".parse().unwrap())
+    );
+}
+
+#[tokio::test]
+async fn a_deleted_entry_is_requested_again() {
+    let office = ManagementWorld::open().await;
+    let image = office.pulled("team/app", 1).await;
+    let entries = office.entries("?search=manifests/1").await;
+    let path = v4(&format!("cache_entries/{}", entries[0]["id"].as_str().unwrap()));
+    office.other_maintainer().delete(&path).await.not_found();
+    office.reader().delete(&path).await.forbidden();
+    assert_eq!(office.maintainer().delete(&path).await.status, 204);
+    office.maintainer().delete(&path).await.not_found();
+    assert_eq!(office.entries("").await.len(), 0, "manifest and layer went with their tag");
+    // The next pull returns the manifest that the tag names now.
+    let newer = Image::builder(9).layers(&[1000]).build();
+    office.world.upstream().push("team/app", "1", &newer);
+    assert_eq!(office.world.get(&manifest("team/app", "1")).await.digest(), newer.digest());
+    assert_ne!(image.digest(), newer.digest());
+    for id in ["AAAA", "!", "%2E%2E%2Fx", "a/b"] {
+        office.maintainer().delete(&v4(&format!("cache_entries/{id}"))).await.not_found();
+    }
+}

@@ -1,0 +1,16 @@
+//! The OpenAPI document, which clients are generated from.
+
+use super::ManagementWorld;
+
+#[tokio::test]
+async fn the_openapi_document_is_public() {
+    let office = ManagementWorld::open().await;
+    let document = office.client(None).get("/api/openapi.json").await;
+    assert_eq!((document.status, &document.body["openapi"]), (200, &"3.1.0".into()));
+    for endpoint in roadstead_api_server::endpoints() {
+        let operation = &document.body["paths"][endpoint.path.replace("{*", "{")];
+        let operation = &operation[endpoint.method.as_str().to_ascii_lowercase()];
+        assert_eq!(operation["operationId"], endpoint.id, "{}", endpoint.path);
+    }
+    assert_eq!(office.client(None).post("/api/openapi.json", ().into()).await.status, 405);
+}

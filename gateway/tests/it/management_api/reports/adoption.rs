@@ -1,0 +1,218 @@
+//! Endpoints AD1 and RU3: the adoption of hardened images, and the trial of a rule.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Config, Fault, Kind};
+use roadstead_proto::clock::Clock as _;
+use roadstead_proto::day::Day;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
+use serde_json::{Value, json};
+
+use crate::management_api::ManagementWorld;
+use crate::support::world::{World, eventually, manifest};
+
+const ADOPTION: &str = "/api/v1/adoption";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Registry 1 has upstream 1, a mirror of Docker Hub, and the hardened upstream 2 with some tags of `python`.
+async fn with_hardened_upstream() -> ManagementWorld {
+    let mut world = World::with(vec![Config::default(), Config::default()], |settings| {
+        settings[0].stands_for = "docker.io".parse().ok();
+        settings[1].hardened = true;
+    })
+    .await;
+    world.stop().await;
+    world.clock.advance(30 * DAY);
+    world.start_again().await;
+    for tag in ["3.13", "3.13-debian13", "3.13-debian13-dev"] {
+        world.upstreams[1].push("python", tag, &Image::builder(1).layers(&[10]).build());
+    }
+    ManagementWorld::over(world).await
+}
+
+impl ManagementWorld {
+    /// Records pulls of some days ago. `image` is `repository` or `repository:tag`.
+    async fn record_pulls(&self, registry: u64, pulls: &[(u32, u64, &str, &str, u64)]) {
+        let today = Day::of(self.world.clock.now());
+        let uses = pulls.iter().map(|&(days_ago, upstream, image, account, pulls)| {
+            let (repository, tag) = image.split_once(':').unwrap_or((image, ""));
+            let start = today.before(days_ago).start().0;
+            StatisticsRow {
+                start,
+                series: Series::Images.into(),
+                registry: Some(registry),
+                upstream: Some(upstream),
+                repository: repository.to_owned(),
+                tag: tag.to_owned(),
+                account: account.to_owned(),
+                counts: Some(Counts { pulls, last_pulled_at: start, ..Counts::default() }),
+                ..StatisticsRow::default()
+            }
+        });
+        self.world.meta.propose(Command::RecordStatistics(uses.collect())).await.unwrap();
+    }
+
+    /// The report, once no image is unchecked.
+    async fn adoption(&self, query: &str) -> Value {
+        let path = format!("{ADOPTION}{query}");
+        eventually("all images are checked", async || self.reader().get(&path).await.body["unchecked_images"] == 0)
+            .await;
+        self.reader().get(&path).await.body
+    }
+
+    /// The repositories whose tags the hardened upstream was asked for, sorted.
+    fn listed_repositories(&self) -> Vec<String> {
+        let counters = self.world.upstreams[1].counters();
+        let mut names: Vec<_> =
+            counters.keys(Kind::Tags).flat_map(|(name, times)| vec![name.to_owned(); times as usize]).collect();
+        names.sort();
+        names
+    }
+}
+
+fn counts(pulls: u64, hardened: u64, replaceable: u64) -> Value {
+    json!({ "pulls": pulls, "hardened_pulls": hardened, "replaceable_pulls": replaceable })
+}
+
+#[tokio::test]
+async fn lists_that_fail_pause_no_pulls_and_are_not_all_requested() {
+    let office = with_hardened_upstream().await;
+    let names: Vec<_> = (0..40).map(|number| format!("library/n{number}:1")).collect();
+    office.record_pulls(1, &names.iter().map(|name| (0, 1, &**name, "token:ci", 1)).collect::<Vec<_>>()).await;
+    office.world.upstreams[1].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Tags)]);
+    office.adoption("").await;
+    assert!((1..=4).contains(&office.listed_repositories().len()), "{:?}", office.listed_repositories());
+    assert_eq!(office.reader().get("/api/v1/upstreams/2").await.body["failure"], Value::Null);
+    assert_eq!(office.world.get(&manifest("python", "3.13")).await.status, 200);
+}
+
+#[tokio::test]
+async fn the_report_has_weeks_teams_and_images_to_replace() {
+    let office = with_hardened_upstream().await;
+    let pulls = [
+        (0, 1, "library/python:3.13-slim", "job:shop/checkout", 4),
+        (6, 1, "library/python:3.13-slim", "job:shop/cart", 1),
+        (7, 1, "library/python:3.13-slim", "job:data/etl", 2),
+        (0, 2, "python:3.13", "job:data/etl", 10),
+        (0, 1, "library/ruby:3", "token:ci", 3),
+        (14, 1, "library/python:3.13-slim", "job:old/job", 100),
+    ];
+    office.record_pulls(1, &pulls).await;
+    let report = office.adoption("?weeks=2").await;
+    assert_eq!((&report["total"], &report["is_complete"]), (&counts(20, 10, 7), &json!(true)));
+    assert_eq!(report["hardened_upstreams"][0]["name"], "second");
+    assert_eq!((&report["weeks"][0]["pulls"], &report["weeks"][1]["pulls"]), (&json!(2), &json!(18)));
+    let teams = json!([
+        { "group_id": 1, "name": "shop", "total": counts(5, 0, 5), "weeks": [counts(0, 0, 0), counts(5, 0, 5)] },
+        { "group_id": 1, "name": "data", "total": counts(12, 10, 2), "weeks": [counts(2, 0, 2), counts(10, 10, 0)] },
+        { "group_id": 1, "name": "token:ci", "total": counts(3, 0, 0), "weeks": [counts(0, 0, 0), counts(3, 0, 0)] },
+    ]);
+    assert_eq!(report["teams"], teams);
+    let [image] = &report["images"].as_array().unwrap()[..] else { panic!("{report}") };
+    assert_eq!(image["counterpart"], json!({ "upstream_id": 2, "image": "python", "tag": "3.13-debian13" }));
+    assert_eq!((&image["pulls"], &image["teams"]), (&json!(7), &json!(["data", "shop"])));
+    assert_eq!(image["principals"][0]["principal"], "job:shop/checkout");
+    assert_eq!(office.listed_repositories(), ["library/python", "library/ruby", "python", "ruby"], "each once");
+
+    let url = format!("{}{ADOPTION}?weeks=2&format=csv", office.world.base());
+    let csv =
+        office.world.send(Method::GET, &url, &[("private-token", "rst_reader")]).await.unwrap().text().await.unwrap();
+    let first = "\r\n1,1,library/python,3.13-slim,2,python,3.13-debian13,shop,job:shop/checkout,4,";
+    assert!(csv.contains(first) && csv.lines().count() == 4, "{csv}");
+    office.reader().get("/api/v1/adoption?weeks=54").await.refused("weeks", "must be 1 to 53");
+}
+
+#[tokio::test]
+async fn a_pull_is_in_the_report_without_waiting_for_the_periodic_write() {
+    let office = with_hardened_upstream().await;
+    assert_eq!(office.world.get(&manifest("python", "3.13")).await.status, 200);
+    eventually("the pull is counted", async || office.adoption("").await["total"] == counts(1, 1, 0)).await;
+}
+
+#[tokio::test]
+async fn exceptions_come_first_and_private_names_are_not_sent() {
+    let office = with_hardened_upstream().await;
+    let private = office.upstream("private").await;
+    let sign_in = json!({ "username": "u", "password": "p" });
+    assert_eq!(office.maintainer().patch(&format!("/api/v1/upstreams/{private}"), sign_in).await.status, 200);
+    let epoch = office.world.configuration().await.upstreams[1].epoch;
+    let exceptions = json!({ "counterparts": ["golang:*=golang:1.25-dev", "python = none"] });
+    let changed = office.maintainer().patch("/api/v1/upstreams/2", exceptions).await;
+    assert_eq!(changed.body["counterparts"], json!(["golang:* = golang:1.25-dev", "python = none"]));
+    assert_eq!(office.world.configuration().await.upstreams[1].epoch, epoch);
+    let pulls = [
+        (0, 1, "library/golang:1.25", "token:ci", 1),
+        (0, 1, "library/python:3.13", "token:ci", 2),
+        (0, private, "secret/app:1", "token:ci", 4),
+    ];
+    office.record_pulls(1, &pulls).await;
+    let report = office.adoption("").await;
+    assert_eq!(report["total"], counts(7, 0, 1));
+    assert_eq!(report["images"][0]["counterpart"], json!({ "upstream_id": 2, "image": "golang", "tag": "1.25-dev" }));
+    assert_eq!(office.listed_repositories(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_failed_list_is_reported_and_fetched_again_later() {
+    let office = with_hardened_upstream().await;
+    office.record_pulls(1, &[(0, 1, "library/python:3.13", "token:ci", 1)]).await;
+    office.world.upstreams[1].add_fault(Fault::status(500, "UNKNOWN").on(Kind::Tags).in_repository("python"));
+    let report = office.adoption("").await;
+    assert_eq!((&report["failed_images"], &report["total"]), (&json!(1), &counts(1, 0, 0)));
+    office.world.upstreams[1].set_faults([]);
+    office.world.clock.advance(Duration::from_secs(61));
+    let report = office.adoption("").await;
+    assert_eq!((&report["failed_images"], &report["total"]), (&json!(0), &counts(1, 0, 1)));
+}
+
+#[tokio::test]
+async fn a_trial_counts_what_the_rule_would_have_refused_and_changes_nothing() {
+    let office = with_hardened_upstream().await;
+    let pulls = [
+        (0, 1, "library/python:3.13", "job:shop/checkout", 4),
+        (20, 1, "library/python:3.13", "job:shop/checkout", 4),
+        (1, 1, "library/python:3.11", "job:shop/cart", 1),
+        (0, 1, "library/ruby:3", "token:ci", 2),
+        (0, 2, "python:3.13", "token:ci", 16),
+    ];
+    office.record_pulls(1, &pulls).await;
+    let trial = async |query: &str| office.reader().get(&format!("/api/v1/upstreams/1/rules/trial?{query}")).await;
+    let denied = trial("rule=deny+python").await.body;
+    for (name, expected) in [("pulls", 9), ("upstream_pulls", 11), ("principals", 2), ("teams", 1), ("images", 2)] {
+        assert_eq!(denied[name], expected, "{name}");
+    }
+    assert_eq!(denied["refused"][0]["principal"], "job:shop/checkout");
+    assert_eq!(denied["last_pulled_at"], "1970-01-31T00:00:00.000Z");
+    assert_eq!(trial("rule=deny+python&days=7").await.body["pulls"], 5);
+    assert_eq!(trial("rule=allow+python").await.body["refused"][0]["image"], "library/ruby");
+    assert_eq!(trial("rule=python").await.status, 400);
+    assert_eq!(office.reader().get("/api/v1/upstreams/1/rules").await.body, json!([]));
+}
+
+#[tokio::test]
+async fn a_group_sees_only_its_own_pulls_of_a_shared_upstream() {
+    let office = with_hardened_upstream().await;
+    let shared = office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    assert_eq!(shared.status, 201, "{shared:?}");
+    office.record_pulls(1, &[(0, 1, "library/python:3.13", "token:ours", 1)]).await;
+    office.record_pulls(2, &[(0, 1, "library/python:3.13", "token:theirs", 2)]).await;
+    assert_eq!(office.adoption("").await["total"], counts(1, 0, 1));
+    let theirs = office.other_maintainer().get(ADOPTION).await.body;
+    assert_eq!((&theirs["total"], &theirs["hardened_upstreams"]), (&counts(2, 0, 0), &json!([])));
+    assert_eq!(office.admin().get(ADOPTION).await.body["total"], counts(3, 0, 1));
+    assert_eq!(office.admin().get("/api/v1/adoption?registry_id=2").await.body["total"], counts(2, 0, 0));
+    office.reader().get("/api/v1/adoption?registry_id=2").await.not_found();
+
+    let path = "/api/v1/upstreams/1/rules/trial?rule=deny+python";
+    let ours = office.maintainer().get(path).await.body;
+    assert_eq!(
+        (&ours["pulls"], &ours["upstream_pulls"], &ours["has_other_groups"]),
+        (&json!(1), &json!(1), &json!(true))
+    );
+    assert_eq!(office.admin().get(path).await.body["pulls"], 3);
+    office.other_maintainer().get(path).await.not_found();
+}

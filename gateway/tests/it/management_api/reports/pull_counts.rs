@@ -1,0 +1,126 @@
+//! Every report counts a pull once, whichever requests the client makes for it.
+
+use reqwest::Method;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::index::Index;
+use serde_json::{Value, json};
+
+use crate::management_api::ManagementWorld;
+use crate::support::world::{eventually, manifest};
+
+/// Repository `a` has an index of two platforms as `multi`, and one image as `single`.
+async fn with_images() -> (ManagementWorld, Index, Image) {
+    let office = ManagementWorld::open().await;
+    let index = Index::of_platforms(1, &[("linux", "amd64"), ("linux", "arm64")], &[10]);
+    let image = Image::builder(9).layers(&[10]).build();
+    office.world.upstream().push("a", "multi", &index);
+    office.world.upstream().push("a", "single", &image);
+    (office, index, image)
+}
+
+impl ManagementWorld {
+    async fn request_manifests(&self, requests: &[(Method, &str)]) {
+        for (method, reference) in requests {
+            self.world.request(method.clone(), &manifest("a", reference), &[]).await;
+        }
+    }
+
+    /// Waits until all earlier requests are counted: requests are counted in order, and this one fails.
+    async fn activity_after_all_requests(&self) -> Value {
+        self.world.get(&manifest("last", "x")).await;
+        let activity = async || self.admin().get("/api/v1/activity").await.body;
+        eventually("the last request is listed", async || activity().await["latest_pulls"][0]["image"] == "last:x")
+            .await;
+        let failures = activity().await["last_minute"]["failed_pulls"].clone();
+        let traffic = async || self.admin().get("/api/v1/traffic?step=total").await.body;
+        eventually("it is counted", async || traffic().await["periods"][0]["failed_pulls"] == failures).await;
+        activity().await
+    }
+
+    /// The pulls of each tag, after checking that all stored reports agree on their sum.
+    async fn pulls_by_tag(&self, total: u64) -> Value {
+        for (path, field) in [
+            ("traffic?step=total", "/periods/0/pulls"),
+            ("traffic/savings", "/total/pulls"),
+            ("usage?group_by=day", "/0/pulls"),
+            ("adoption", "/total/pulls"),
+            ("upstreams/1/rules/trial?rule=deny+a", "/pulls"),
+        ] {
+            let report = self.admin().get(&format!("/api/v1/{path}")).await.body;
+            assert_eq!(report.pointer(field), Some(&json!(total)), "{path}: {report}");
+        }
+        let rows = self.admin().get("/api/v1/usage?group_by=image").await.body;
+        let pulled = rows.as_array().unwrap().iter().filter(|row| row["pulls"] != 0);
+        pulled.map(|row| (row["tag"].as_str().unwrap_or("by digest"), row["pulls"].clone())).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_pull_counts_once_however_a_client_reaches_the_image() {
+    let (office, index, image) = with_images().await;
+    let platform = index.images()[0].digest();
+    for requests in [
+        &[(Method::HEAD, "multi"), (Method::GET, index.digest()), (Method::GET, platform)][..],
+        &[(Method::GET, "multi"), (Method::GET, platform)],
+        &[(Method::HEAD, "multi"), (Method::GET, "multi"), (Method::HEAD, platform), (Method::GET, platform)],
+        &[(Method::HEAD, "single"), (Method::GET, image.digest())],
+        &[(Method::HEAD, "single"), (Method::GET, "single")],
+        &[(Method::GET, index.digest()), (Method::GET, platform)],
+        &[(Method::GET, image.digest())],
+    ] {
+        office.request_manifests(requests).await;
+    }
+    let activity = office.activity_after_all_requests().await;
+    assert_eq!(activity["last_minute"], json!({ "pulls": 7, "hits": 5, "failed_pulls": 1, "refused_pulls": 0 }));
+    assert_eq!(activity["upstreams"][0]["pulls"], 2, "the first pull of each tag waited");
+    let latest = activity["latest_pulls"].as_array().unwrap();
+    assert_eq!((latest.len(), &latest[7]["image"]), (8, &json!("a:multi")));
+    assert_eq!(office.pulls_by_tag(7).await, json!({ "multi": 3, "single": 2, "by digest": 2 }));
+    let metrics = office.world.metrics().await;
+    assert!(metrics.lines().any(|line| line.starts_with("roadstead_registry_pulls_total") && line.ends_with(" 7")));
+}
+
+#[tokio::test]
+async fn a_pull_counts_once_and_for_its_tag_if_two_gateways_answer_its_requests() {
+    let (office, index, _) = with_images().await;
+    let second = office.world.second_gateway().await;
+    for _ in 0..2 {
+        office.request_manifests(&[(Method::HEAD, "multi"), (Method::GET, index.digest())]).await;
+        assert_eq!(office.world.get_url(&second.url(&manifest("a", index.images()[0].digest()))).await.status, 200);
+    }
+    second.stop().await;
+    office.activity_after_all_requests().await;
+    assert_eq!(office.pulls_by_tag(2).await, json!({ "multi": 2 }));
+}
+
+#[tokio::test]
+async fn signatures_and_warm_ups_are_no_pulls_and_a_missing_signature_is_no_failure() {
+    let (office, _, image) = with_images().await;
+    let cosign = |end| format!("{}.{end}", image.digest().replace(':', "-"));
+    let referrer = Image::artifact(2, "application/vnd.example.sbom", image.manifest(), 10);
+    office.world.upstream().push("a", &cosign("sig"), &Image::builder(3).layers(&[10]).build());
+    office.world.upstream().push("a", "sbom", &referrer);
+    office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["a:multi"] })).await;
+    let references = ["single", &cosign("sig"), &cosign("att"), referrer.digest()];
+    office.request_manifests(&references.map(|reference| (Method::GET, reference))).await;
+    let activity = office.activity_after_all_requests().await;
+    assert_eq!(activity["last_minute"]["failed_pulls"], 1, "only the last request");
+    assert_eq!(office.pulls_by_tag(1).await, json!({ "single": 1 }));
+}
+
+#[tokio::test]
+async fn a_failed_head_and_the_get_that_repeats_it_are_one_failure() {
+    let (office, ..) = with_images().await;
+    office.request_manifests(&[(Method::HEAD, "absent"), (Method::GET, "absent"), (Method::GET, "absent")]).await;
+    assert_eq!(office.activity_after_all_requests().await["last_minute"]["failed_pulls"], 2 + 1);
+}
+
+#[tokio::test]
+async fn a_client_that_only_checks_a_tag_makes_no_pull_but_is_named_by_the_trial_of_a_rule() {
+    let (office, ..) = with_images().await;
+    office.request_manifests(&[(Method::HEAD, "single")]).await;
+    office.activity_after_all_requests().await;
+    assert_eq!(office.pulls_by_tag(0).await, json!({}));
+    let trial = office.admin().get("/api/v1/upstreams/1/rules/trial?rule=deny+a:single").await.body;
+    assert_eq!(trial["refused"][0]["principal"], "anonymous");
+}

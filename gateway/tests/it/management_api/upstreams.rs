@@ -1,0 +1,432 @@
+//! Endpoints U1, U3 to U8, and VU1 to VU4.
+
+use roadstead_base::secrets::encryption::{Keyring, Purpose};
+use roadstead_loadtest::registry;
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::Command;
+use roadstead_state::conformance::largest_upstream;
+use roadstead_upstream::transport::connection_settings::Transport;
+use serde_json::{Value, json};
+
+use super::{ManagementWorld, Reply, is_time, of_group, v4};
+use crate::support::world::{KEY, World};
+
+const UPSTREAM: [&str; 9] =
+    ["cache_validity_hours", "created_at", "description", "group_id", "id", "name", "updated_at", "url", "username"];
+
+impl ManagementWorld {
+    async fn row(&self, id: u64) -> Upstream {
+        let upstreams = self.world.configuration().await.upstreams;
+        upstreams.into_iter().find(|upstream| upstream.id.0 == id).unwrap()
+    }
+
+    /// The stored credentials.
+    async fn stored(&self, id: u64) -> Option<(String, String)> {
+        let credentials = self.row(id).await.settings.credentials?;
+        let opened = Keyring::from_hex(KEY).unwrap().open(Purpose::UpstreamPassword, &credentials.password).unwrap();
+        Some((credentials.username, opened.expose().to_owned()))
+    }
+}
+
+fn pair(username: &str, password: &str) -> Option<(String, String)> {
+    Some((username.to_owned(), password.to_owned()))
+}
+
+fn with(base: Value, more: Value) -> Value {
+    let mut base = base;
+    base.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    base
+}
+
+#[tokio::test]
+async fn an_upstream_is_created_changed_and_deleted() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    let reader = office.reader();
+    let body = json!({ "url": "http://127.0.0.1:1/base/v2/", "name": "hub", "username": "u", "password": "hunter2" });
+    let created = maintainer.post(&v4("registries/1/upstreams"), body).await;
+    assert_eq!(created.status, 201);
+    let id = created.id();
+    let mut keys = UPSTREAM.to_vec();
+    keys.insert(6, "registry_upstream");
+    assert_eq!(Reply::keys(&created.body), keys);
+    assert_eq!(created.body["url"], "http://127.0.0.1:1/base", "a path is kept, /v2 is not");
+    assert_eq!((&created.body["username"], &created.body["cache_validity_hours"]), (&json!("u"), &json!(24)));
+    assert_eq!(created.body["registry_upstream"], json!({ "id": 2, "registry_id": 1, "position": 2 }));
+    assert!(is_time(&created.body["created_at"]));
+    assert_eq!(office.stored(id).await, pair("u", "hunter2"));
+
+    let listed = reader.get(&v4("registries/1/upstreams")).await;
+    assert_eq!((listed.status, listed.each("id")), (200, vec![json!(1), json!(id)]));
+    assert_eq!(listed.body[1]["registry_upstream"]["position"], 2);
+    let one = v4(&format!("upstreams/{id}"));
+    let shown = reader.get(&one).await;
+    assert_eq!(shown.body["registry_upstreams"], json!([{ "id": 2, "registry_id": 1, "position": 2 }]));
+
+    let changed =
+        maintainer.patch(&one, json!({ "name": "b", "description": "d", "cache_validity_hours": "48" })).await;
+    assert_eq!((changed.status, Reply::keys(&changed.body)), (200, UPSTREAM.to_vec()));
+    assert_eq!((&changed.body["name"], &changed.body["description"]), (&json!("b"), &json!("d")));
+    assert_eq!((&changed.body["cache_validity_hours"], &changed.body["username"]), (&json!(48), &json!("u")));
+    assert!(changed.body["updated_at"].as_str() > changed.body["created_at"].as_str());
+    for reply in [&created, &listed, &shown, &changed] {
+        assert!(!reply.body.to_string().contains("hunter2") && !reply.body.to_string().contains("password"));
+    }
+
+    let epoch = office.row(id).await.epoch;
+    assert_eq!(maintainer.delete(&format!("{one}/cache")).await.status, 204);
+    assert!(office.row(id).await.epoch > epoch);
+    // The following positions move up.
+    let last = office.upstream("last").await;
+    assert_eq!(maintainer.delete(&one).await.status, 204);
+    reader.get(&one).await.not_found();
+    let listed = reader.get(&v4("registries/1/upstreams")).await;
+    assert_eq!(
+        (listed.each("id")[1].clone(), &listed.body[1]["registry_upstream"]["position"]),
+        (json!(last), &json!(2))
+    );
+}
+
+#[tokio::test]
+async fn invalid_upstreams_are_refused() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    let path = v4("registries/1/upstreams");
+    let good = json!({ "url": "http://127.0.0.1:1", "name": "a" });
+    let post = async |more: Value| maintainer.post(&path, with(good.clone(), more)).await;
+    maintainer.post(&path, json!({ "name": "a" })).await.malformed("url is missing");
+    maintainer.post(&path, json!({ "url": "http://127.0.0.1:1" })).await.malformed("name is missing");
+    post(json!({ "cache_validity_hours": "soon" })).await.malformed("cache_validity_hours is invalid");
+    let all_or_none = "username, password provide all or none of parameters";
+    post(json!({ "username": "u" })).await.malformed(all_or_none);
+    post(json!({ "password": "p" })).await.malformed(all_or_none);
+    post(json!({ "username": "u", "password": "" })).await.refused("password", "can't be blank");
+    post(json!({ "username": "a:b", "password": "p" })).await.refused("username", "must not contain a colon");
+    let long = "ä".repeat(8193);
+    let too_long = "is too long (maximum is 16384 bytes)";
+    post(json!({ "username": &long, "password": "p" })).await.refused("username", too_long);
+    post(json!({ "username": "u", "password": &long })).await.refused("password", too_long);
+    post(json!({ "name": "" })).await.refused("name", "can't be blank");
+    let hours = post(json!({ "cache_validity_hours": -1 })).await;
+    hours.refused("cache_validity_hours", "must be 0 to 2147483647");
+    for url in
+        ["", "quay.io", "ftp://127.0.0.1", "http://u:p@127.0.0.1", &format!("http://127.0.0.1/{}", "a".repeat(255))]
+    {
+        let refused = post(json!({ "url": url })).await;
+        assert_eq!((refused.status, refused.body["message"]["url"].is_array()), (400, true), "{url}: {refused:?}");
+    }
+    assert_eq!(
+        post(json!({ "username": "ä".repeat(8192), "password": "p", "cache_validity_hours": 0 })).await.status,
+        201
+    );
+    let patched = maintainer.patch(&v4("upstreams/1"), json!({ "other": 1 })).await;
+    patched.malformed(
+        "cache_validity_hours, description, name, password, url, username are missing, at least one parameter must be provided",
+    );
+}
+
+#[tokio::test]
+async fn duplicate_upstreams_in_a_group_are_refused() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    let path = v4("registries/1/upstreams");
+    let twin = "already has an upstream with the same credentials";
+    let open = json!({ "url": "http://127.0.0.1:1", "name": "a" });
+    assert_eq!(maintainer.post(&path, open.clone()).await.status, 201);
+    maintainer
+        .post(&path, with(open.clone(), json!({ "name": "b", "url": "http://127.0.0.1:1/v2/" })))
+        .await
+        .refused("group", twin);
+    let signed = with(open.clone(), json!({ "username": "u", "password": "p" }));
+    let id = maintainer.post(&path, signed.clone()).await.id();
+    maintainer.post(&path, signed.clone()).await.refused("group", twin);
+    assert_eq!(maintainer.post(&path, with(signed, json!({ "password": "q" }))).await.status, 201);
+    let same = maintainer.patch(&v4(&format!("upstreams/{id}")), json!({ "username": "", "password": "" })).await;
+    same.refused("group", twin);
+    // Upstreams of another group do not conflict.
+    assert_eq!(office.other_maintainer().post(&v4("registries/2/upstreams"), open).await.status, 201);
+}
+
+#[tokio::test]
+async fn a_changed_address_drops_the_credentials() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    let body = json!({ "url": "http://127.0.0.1:1", "name": "a", "username": "u", "password": "p" });
+    let id = maintainer.post(&v4("registries/1/upstreams"), body).await.id();
+    let one = v4(&format!("upstreams/{id}"));
+    let patch = async |body: Value| {
+        let reply = maintainer.patch(&one, body).await;
+        assert_eq!(reply.status, 200, "{reply:?}");
+        office.stored(id).await
+    };
+    // Different spellings of the same address.
+    assert_eq!(patch(json!({ "url": "http://127.0.0.1:1/v2/" })).await, pair("u", "p"));
+    assert_eq!(patch(json!({ "password": "q" })).await, pair("u", "q"));
+    assert_eq!(patch(json!({ "username": "v" })).await, pair("v", "q"));
+    assert_eq!(patch(json!({ "url": "http://127.0.0.1:2", "username": "v", "password": "r" })).await, pair("v", "r"));
+    assert_eq!(patch(json!({ "url": "http://127.0.0.1:3" })).await, None);
+    maintainer.patch(&one, json!({ "password": "p" })).await.refused("username", "can't be blank");
+    assert_eq!(patch(json!({ "username": "u", "password": "p" })).await, pair("u", "p"));
+    assert_eq!(patch(json!({ "url": "http://127.0.0.1:4", "username": "u" })).await, None, "never the stored password");
+    assert_eq!(patch(json!({ "username": "u", "password": "p" })).await, pair("u", "p"));
+    assert_eq!(patch(json!({ "username": "", "password": "" })).await, None);
+}
+
+#[tokio::test]
+async fn forbidden_addresses_are_refused_when_configured() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    let path = v4("registries/1/upstreams");
+    let id = office.upstream("a").await;
+    for host in ["10.0.0.1", "169.254.169.254", "[fd00::1]", "[::ffff:10.0.0.1]"] {
+        let body = json!({ "url": format!("http://{host}"), "name": "a" });
+        for reply in [
+            maintainer.post(&path, body.clone()).await,
+            maintainer.patch(&v4(&format!("upstreams/{id}")), body.clone()).await,
+            office.reader().post(&of_group("1", "upstreams/test"), body.clone()).await,
+            office.reader().post(&v4(&format!("upstreams/{id}/test")), body.clone()).await,
+        ] {
+            let reason = reply.body["message"]["url"][0].as_str().unwrap_or_default();
+            assert!(reply.status == 400 && reason.contains("--allow-upstream-network"), "{host}: {reply:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_an_admin_learns_that_a_host_name_has_a_forbidden_address() {
+    let world = World::with_transport(registry::Config::default(), |_| Transport::default()).await;
+    let office = ManagementWorld::over(world).await;
+    let path = v4("registries/1/upstreams");
+    let body = json!({ "url": "http://localhost:5000", "name": "a" });
+    let refused = office.admin().post(&path, body.clone()).await;
+    let reason = refused.body["message"]["url"][0].as_str().unwrap_or_default();
+    assert!(refused.status == 400 && reason.contains("is closed to upstreams"), "{refused:?}");
+    // To others, it looks like a name that does not resolve.
+    for url in ["http://localhost:5000", "http://registry.invalid"] {
+        assert_eq!(office.maintainer().post(&path, json!({ "url": url, "name": "a" })).await.status, 201, "{url}");
+    }
+}
+
+#[tokio::test]
+async fn tokens_of_the_server_are_no_passwords() {
+    let office = ManagementWorld::open().await;
+    let account = json!({ "username": "robot", "password": "rst_reader" });
+    let reason = "is a token or key of Roadstead itself, and is not sent to upstreams";
+    office.maintainer().patch(&v4("upstreams/1"), account.clone()).await.refused("password", reason);
+    office.reader().post(&v4("upstreams/1/test"), account).await.refused("password", reason);
+    let account = json!({ "username": "robot", "password": "the-key-of-the-bucket" });
+    office.maintainer().patch(&v4("upstreams/1"), account).await.refused("password", reason);
+}
+
+#[tokio::test]
+async fn the_upstreams_of_a_group_are_paginated_and_searched() {
+    let office = ManagementWorld::open().await;
+    for name in ["Docker Hub", "docker mirror", "quay"] {
+        let body = json!({ "url": format!("http://127.0.0.1:1/{}", name.len()), "name": name });
+        assert_eq!(office.maintainer().post(&v4("registries/1/upstreams"), body).await.status, 201);
+    }
+    let reader = office.reader();
+    let names = async |query: &str| {
+        let listed = reader.get(&of_group("1", &format!("upstreams?{query}"))).await;
+        assert_eq!(listed.status, 200);
+        listed.each("name").iter().map(|name| name.as_str().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    assert_eq!(names("upstream_name=DOCKER").await, ["Docker Hub", "docker mirror"]);
+    assert_eq!(names("upstream_name=hub+docker").await, ["Docker Hub"]);
+    assert_eq!(names("upstream_name=none").await, Vec::<String>::new());
+    assert_eq!(names("per_page=2&page=2").await, ["docker mirror", "quay"]);
+    let page = reader.get(&of_group("1", "upstreams?per_page=3&page=1")).await;
+    for (name, value) in [
+        ("x-page", "1"),
+        ("x-per-page", "3"),
+        ("x-next-page", "2"),
+        ("x-prev-page", ""),
+        ("x-total", "4"),
+        ("x-total-pages", "2"),
+    ] {
+        assert_eq!(page.headers[name], value, "{name}");
+    }
+    assert_eq!(Reply::keys(&page.body[0]), UPSTREAM);
+}
+
+#[tokio::test]
+async fn the_number_of_upstreams_per_registry_is_limited() {
+    let office = ManagementWorld::open().await;
+    for n in 2..=20 {
+        office.upstream(&format!("u{n}")).await;
+    }
+    let body = json!({ "url": "http://127.0.0.1:1/more", "name": "more" });
+    let refused = office.maintainer().post(&v4("registries/1/upstreams"), body).await;
+    refused.refused("registry", "has reached the limit of 20 upstreams");
+}
+
+#[tokio::test]
+async fn an_upstream_is_created_with_all_fields() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/upstreams/1";
+    let shown = office.reader().get(path).await;
+    for (name, value) in [
+        ("cache_validity_seconds", json!(86_400)),
+        ("stale_if_error_seconds", json!(604_800)),
+        ("on_not_found", json!("stale")),
+        ("on_error", json!("stop")),
+        ("rules", json!([])),
+        ("owns", json!([])),
+        ("registry_upstreams", json!([{ "id": 1, "registry_id": 1, "position": 1 }])),
+    ] {
+        assert_eq!(shown.body[name], value, "{name}");
+    }
+    let change = json!({
+        "cache_validity_seconds": 90,
+        "stale_if_error_seconds": 0,
+        "on_not_found": "gone",
+        "on_error": "next",
+        "rules": [{ "effect": "deny", "image": "library/*", "tag": null, "reason": "too old" }],
+        "owns": ["platform/**"],
+    });
+    let changed = office.maintainer().patch(path, change).await;
+    assert_eq!(changed.status, 200, "{changed:?}");
+    assert_eq!((&changed.body["cache_validity_seconds"], &changed.body["on_error"]), (&json!(90), &json!("next")));
+    assert_eq!((&changed.body["on_not_found"], &changed.body["stale_if_error_seconds"]), (&json!("gone"), &json!(0)));
+    assert_eq!(changed.body["rules"][0]["image"], "library/*");
+    assert_eq!(changed.body["owns"], json!(["platform/**"]));
+    let wrong = office.maintainer().patch(path, json!({ "owns": ["a", "Bad"] })).await;
+    wrong.refused("owns", "pattern 2: contains a character that is not allowed");
+    assert_eq!(changed.body["cache_validity_hours"], 1, "rounded up");
+    let most = "must be 0 to 7730941129200";
+    let negative = office.maintainer().patch(path, json!({ "cache_validity_seconds": -1 })).await;
+    negative.refused("cache_validity_seconds", most);
+    office.maintainer().patch(path, json!({ "on_error": "go" })).await.malformed("on_error is invalid");
+    assert_eq!(office.reader().get("/api/v1/upstreams").await.each("id"), [json!(1)]);
+    office.reader().get("/api/v1/upstreams?group_id=2").await.not_found();
+}
+
+#[tokio::test]
+async fn an_upstream_is_created_together_with_its_rules() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/registries/1/upstreams";
+    let whole = json!({
+        "url": "http://127.0.0.1:1/whole",
+        "name": "whole",
+        "username": "u",
+        "password": "p",
+        "cache_validity_hours": 5,
+        "cache_validity_seconds": 90,
+        "on_error": "next",
+        "rules": [{ "effect": "deny", "image": "secret/**" }],
+    });
+    let made = office.maintainer().post(path, whole.clone()).await;
+    assert_eq!(
+        (made.status, &made.body["cache_validity_seconds"], &made.body["on_error"]),
+        (201, &json!(90), &json!("next"))
+    );
+    assert_eq!((&made.body["rules"][0]["image"], &made.body["username"]), (&json!("secret/**"), &json!("u")));
+    assert_eq!(made.body["registry_upstreams"][0]["position"], 2);
+    let row = office.row(made.id()).await;
+    assert_eq!((row.updated_at, row.settings.rules.as_slice().len()), (row.created_at, 1), "it came with them");
+    office.maintainer().post(path, json!({ "name": "n" })).await.malformed("url is missing");
+    let many = with(whole, json!({ "rules": vec![json!({ "effect": "deny", "image": "a" }); 51] }));
+    office.maintainer().post(path, many).await.refused("rules", "are more than 50");
+}
+
+#[tokio::test]
+async fn address_and_rules_are_changed_in_one_step() {
+    let office = ManagementWorld::open().await;
+    let made = json!({ "url": "http://127.0.0.1:1", "name": "a", "username": "u", "password": "p" });
+    let id = office.maintainer().post("/api/v1/registries/1/upstreams", made).await.id();
+    let one = format!("/api/v1/upstreams/{id}");
+    let before = office.row(id).await;
+    let moved = |image: &str| {
+        json!({ "url": "http://127.0.0.1:2", "name": "b", "description": "d", "on_error": "next", "cache_validity_seconds": 90,
+                "rules": [{ "effect": "deny", "image": image }] })
+    };
+    let refused = office.maintainer().patch(&one, moved("Secret")).await;
+    refused.refused("rules", "rule 1: image contains a character that is not allowed");
+    assert_eq!(office.row(id).await, before, "it did not move without its rules");
+    let closed = with(moved("secret/**"), json!({ "url": "http://10.0.0.1" }));
+    let closed = office.maintainer().patch(&one, closed).await;
+    assert!(closed.status == 400 && closed.body["message"]["url"].is_array(), "{closed:?}");
+
+    let changed = office.maintainer().patch(&one, moved("secret/**")).await;
+    assert_eq!((changed.status, &changed.body["rules"][0]["image"]), (200, &json!("secret/**")), "{changed:?}");
+    let moved_at = office.row(id).await.epoch;
+    let routing = office.world.configuration().await.registries[0].routing;
+    assert_eq!(moved_at, routing.into(), "the rules are not changed after it has moved");
+    for (name, value) in [("url", "http://127.0.0.1:2"), ("name", "b"), ("description", "d"), ("on_error", "next")] {
+        assert_eq!(changed.body[name], value, "{name}");
+    }
+    assert_eq!(office.stored(id).await, None, "credentials stay with the address that they were stored for");
+    let signed = json!({ "url": "http://127.0.0.1:3", "username": "u", "password": "q" });
+    assert_eq!(office.maintainer().patch(&one, signed).await.body["rules"][0]["image"], "secret/**");
+    assert_eq!(office.stored(id).await, pair("u", "q"));
+}
+
+#[tokio::test]
+async fn a_group_at_its_limit_gets_an_error_with_a_remedy() {
+    let office = ManagementWorld::open().await;
+    // The state of a group that was filled before the limit existed.
+    for number in 0..18 {
+        let registry = RegistryId(1);
+        let settings = largest_upstream(&format!("host-{number}"));
+        let create = Command::CreateUpstream { registry, settings, at_most: 20 };
+        office.world.meta.propose(create).await.unwrap();
+    }
+    let more = json!({ "url": "http://127.0.0.1:1/more", "name": "more" });
+    let advice = "has reached the limit of 4096 KiB for registries and upstreams: remove some of them or their rules, or ask \
+                  an admin to raise configuration_per_group";
+    office.maintainer().post(&v4("registries/1/upstreams"), more.clone()).await.refused("group", advice);
+    assert_eq!(
+        office.other_maintainer().post(&v4("registries/2/upstreams"), more.clone()).await.status,
+        201,
+        "others have room"
+    );
+    assert_eq!(
+        office.admin().post(&v4("registries/1/upstreams"), more).await.status,
+        201,
+        "an admin is not held to it"
+    );
+    let without = office.maintainer().put("/api/v1/upstreams/2/rules", json!({ "rules": [] })).await;
+    assert_eq!(without.status, 200, "a group without room can delete objects: {without:?}");
+}
+
+#[tokio::test]
+async fn credentials_of_16_kib_with_line_breaks_arrive_in_every_kind_of_body() {
+    let office = ManagementWorld::open().await;
+    // These characters have long escapes.
+    let [username, password] = ["\u{1}\n", "\n\u{2}"].map(|text| text.repeat(8192));
+    let fields = [("username", &username), ("password", &password)];
+    let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+    let parts =
+        fields.map(|(name, text)| format!("--x\r\nContent-Disposition: form-data; name={name}\r\n\r\n{text}\r\n"));
+    for path in [v4("upstreams/1"), "/api/v1/upstreams/1".to_owned()] {
+        for body in [
+            ("application/json", json!({ "username": username, "password": password }).to_string()),
+            ("application/x-www-form-urlencoded", form.clone()),
+            ("multipart/form-data; boundary=x", parts.concat() + "--x--\r\n"),
+        ] {
+            let kind = body.0;
+            office.maintainer().patch(&path, json!({ "username": "", "password": "" })).await;
+            assert_eq!(office.maintainer().send(reqwest::Method::PATCH, &path, Some(body)).await.status, 200, "{kind}");
+            assert!(office.stored(1).await == pair(&username, &password), "{kind}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_new_token_host_of_a_maintainer_removes_the_stored_credentials() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/upstreams/1";
+    for (caller, fields, expected) in [
+        (office.maintainer(), json!({ "token_host": "a.example", "username": "u", "password": "p" }), pair("u", "p")),
+        (office.maintainer(), json!({ "token_host": "A.example" }), pair("u", "p")),
+        (office.maintainer(), json!({ "token_host": "" }), pair("u", "p")),
+        (office.admin(), json!({ "token_host": "b.example" }), pair("u", "p")),
+        (office.maintainer(), json!({ "token_host": "c.example", "username": "u" }), None),
+    ] {
+        assert_eq!(caller.patch(path, fields.clone()).await.status, 200);
+        assert_eq!(office.stored(1).await, expected, "{fields}");
+    }
+    assert_eq!(office.maintainer().patch(path, json!({ "token_host": "https://a.example" })).await.status, 400);
+}

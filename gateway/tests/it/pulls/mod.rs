@@ -1,0 +1,13 @@
+//! The distribution API, as clients see it.
+
+mod addressing;
+mod content_types;
+mod defects;
+pub(crate) mod docker_hub;
+mod listing;
+mod protocol;
+mod ranges;
+mod redirects;
+mod responses;
+mod signatures;
+mod unread;

@@ -1,0 +1,8 @@
+//! What the tests share: a gateway with upstreams, and servers around it.
+
+pub(crate) mod answer;
+pub(crate) mod ci_system;
+pub(crate) mod front;
+pub(crate) mod lease_connection;
+mod recording;
+pub(crate) mod world;

@@ -1,0 +1,627 @@
+//! A gateway with upstreams, for tests.
+
+use std::collections::HashMap;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use reqwest::Method;
+use roadstead_base::config::{
+    AnonymousPull, Config, Limits, Prefetch, Redirects, SpaceSettings, StorageLimit, Timeouts,
+};
+use roadstead_base::http_exchange::HttpExchange;
+use roadstead_base::secrets::encryption::Keyring;
+use roadstead_base::telemetry::Telemetry;
+use roadstead_gateway::{Components, Gateway};
+use roadstead_loadtest::registry::{self, Upstream};
+use roadstead_proto::cache::lease::GatewayId;
+use roadstead_proto::clock::ManualClock;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::upstream::{Credentials, UpstreamSettings};
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::{Bootstrap, Command};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::time::Timestamp;
+use roadstead_state::memory::InMemoryMeta;
+use roadstead_storage::blob::BlobStore;
+use roadstead_storage::object::Segments;
+use roadstead_storage::testing::failing_writes::{FailingWrites, WriteFailure};
+use roadstead_storage::testing::faulty::FaultyStore;
+use roadstead_storage::testing::sample::checksum_keys;
+use roadstead_storage::testing::signing::SigningStore;
+use roadstead_upstream::ReqwestExchange;
+use roadstead_upstream::transport::connection_settings::Transport;
+use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy, SystemNames};
+use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::pulls::docker_hub::RedirectToUpstream;
+pub(crate) use crate::support::answer::{Answer, blob, manifest, read};
+use crate::support::lease_connection::LeaseConnection;
+use crate::tags::clocks::RightTime;
+
+pub(crate) const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
+
+/// The time limit for events. It only ends tests that would hang.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a gateway with a stale copy waits for an upstream. On a busy machine a healthy upstream may need more than
+/// the 2 s of production.
+const STALE: Duration = Duration::from_secs(10);
+
+/// A gateway with upstreams. Tests choose the names of upstreams and images; the registry has the id 1.
+pub(crate) struct World {
+    pub(crate) upstreams: Vec<Upstream>,
+    pub(crate) meta: Arc<InMemoryMeta>,
+    pub(crate) clock: Arc<ManualClock>,
+    pub(crate) folder: TempDir,
+    settings: Vec<UpstreamSettings>,
+    anonymous: bool,
+    redirects: Option<Redirects>,
+    trusted_proxies: Vec<IpNet>,
+    /// The kind of store.
+    store_kind: StoreKind,
+    /// Off by default, so that upstreams only receive the requests of clients.
+    prefetch: Option<Prefetch>,
+    pub(crate) mirror: Option<RegistryId>,
+    transport: Transport,
+    /// Resolves the host names of upstreams.
+    names: Arc<dyn NameResolver>,
+    timeouts: Timeouts,
+    /// The content of the key file.
+    keys: String,
+    /// Whether requests to Docker Hub go to the first upstream instead.
+    as_hub: bool,
+    store: Option<Arc<dyn BlobStore>>,
+    /// Separate from the store, and without faults.
+    pub(crate) segments: Option<Segments>,
+    min_free_bytes: u64,
+    pub(crate) storage: SpaceSettings,
+    /// Takes effect at the next start.
+    pub(crate) limits: Limits,
+    client: reqwest::Client,
+    running: Option<Running>,
+}
+
+/// The kind of store.
+#[derive(Clone)]
+pub(crate) enum StoreKind {
+    Directory,
+    /// A store with presigned URLs.
+    Signing,
+    /// A directory on a disk that fails.
+    FailingWrites(WriteFailure),
+    /// An object store with injected faults.
+    Bucket(Arc<FaultyStore>),
+}
+
+struct Running {
+    base: String,
+    admin: String,
+    stop: CancellationToken,
+    served: JoinHandle<()>,
+}
+
+impl World {
+    /// One upstream, without authentication on either side.
+    pub(crate) async fn start() -> Self {
+        Self::with(vec![registry::Config::default()], |_| {}).await
+    }
+
+    /// The same with an object store that may take `bytes`.
+    pub(crate) async fn with_budget(bytes: u64) -> Self {
+        let mut world = Self::start().await;
+        world.storage.limit = StorageLimit::Budget(bytes);
+        world.restart().await;
+        world
+    }
+
+    /// Several upstreams in order; `adjust` can change their settings.
+    pub(crate) async fn with(configs: Vec<registry::Config>, adjust: impl FnOnce(&mut [UpstreamSettings])) -> Self {
+        let mut world = Self::prepare(configs).await;
+        adjust(&mut world.settings);
+        world.bootstrapped().await
+    }
+
+    async fn prepare(configs: Vec<registry::Config>) -> Self {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut upstreams = Vec::new();
+        for config in configs {
+            upstreams.push(Upstream::start(config).await.unwrap());
+        }
+        let settings = upstreams
+            .iter()
+            .zip(["first", "second", "third"])
+            .map(|(upstream, name)| UpstreamSettings::new(name, upstream.url().parse().unwrap()))
+            .collect();
+        let clock = Arc::new(ManualClock::at(Timestamp(1_000_000)));
+        Self {
+            upstreams,
+            meta: Arc::new(InMemoryMeta::new(Arc::clone(&clock) as Arc<_>)),
+            clock,
+            folder: TempDir::new().unwrap(),
+            settings,
+            anonymous: true,
+            redirects: None,
+            trusted_proxies: Vec::new(),
+            store_kind: StoreKind::Directory,
+            prefetch: None,
+            mirror: Some(RegistryId(1)),
+            transport: to_loopback(),
+            names: Arc::new(SystemNames),
+            timeouts: Timeouts { stale: STALE, takeover: TIMEOUT, ..Timeouts::default() },
+            keys: KEY.to_owned(),
+            as_hub: false,
+            store: None,
+            segments: None,
+            min_free_bytes: 0,
+            storage: SpaceSettings::default(),
+            limits: Limits { manifest_memory: 1 << 20, ..Limits::default() },
+            client: client(),
+            running: None,
+        }
+    }
+
+    /// Several upstreams with these timeouts and settings.
+    pub(crate) async fn with_timeouts_and_settings(
+        configs: Vec<registry::Config>,
+        timeouts: Timeouts,
+        adjust: impl FnOnce(&mut [UpstreamSettings]),
+    ) -> Self {
+        let mut world = Self::prepare(configs).await;
+        world.timeouts = timeouts;
+        world.transport.idle_timeout = timeouts.answer;
+        adjust(&mut world.settings);
+        world.bootstrapped().await
+    }
+
+    /// One upstream with the name of Docker Hub.
+    pub(crate) async fn as_docker_hub() -> Self {
+        let mut world = Self::prepare(vec![registry::Config::default()]).await;
+        world.settings = vec![UpstreamSettings::new("hub", "https://docker.io".parse().unwrap())];
+        world.as_hub = true;
+        world.bootstrapped().await
+    }
+
+    /// The same, but pulls require a token.
+    pub(crate) async fn closed() -> Self {
+        let mut world = Self::prepare(vec![registry::Config::default()]).await;
+        world.anonymous = false;
+        world.bootstrapped().await
+    }
+
+    /// The same with these timeouts for upstreams and idle clients.
+    pub(crate) async fn with_timeouts(mut self, timeouts: Timeouts, idle: Duration) -> Self {
+        self.timeouts = timeouts;
+        self.transport.idle_timeout = idle;
+        self.restart().await;
+        self
+    }
+
+    /// The same with this resolver for the names of upstreams.
+    pub(crate) async fn resolving(mut self, names: Arc<dyn NameResolver>) -> Self {
+        self.names = names;
+        self.restart().await;
+        self
+    }
+
+    /// The same with these secret keys.
+    pub(crate) async fn with_keys(mut self, keys: &str) -> Self {
+        self.keys = keys.to_owned();
+        self.restart().await;
+        self
+    }
+
+    /// The same over another store.
+    pub(crate) async fn with_store(mut self, store_kind: StoreKind) -> Self {
+        self.store_kind = store_kind;
+        self.restart().await;
+        self
+    }
+
+    /// The same on a full disk.
+    pub(crate) async fn with_full_disk(mut self) -> Self {
+        self.min_free_bytes = u64::MAX;
+        self.restart().await;
+        self
+    }
+
+    /// Starts a stopped gateway again, without storage faults and with free space.
+    pub(crate) async fn start_again_without_faults(&mut self) {
+        self.min_free_bytes = 0;
+        match &self.store_kind {
+            StoreKind::FailingWrites(_) => self.store_kind = StoreKind::FailingWrites(WriteFailure::Nowhere),
+            StoreKind::Bucket(bucket) => bucket.heal(),
+            StoreKind::Directory | StoreKind::Signing => {}
+        }
+        self.start_gateway().await;
+    }
+
+    /// The files in the store and the spool folder, except for the marker and the lock of the store.
+    pub(crate) fn files(&self) -> Vec<String> {
+        let names = |folder: &str| {
+            let entries = std::fs::read_dir(self.folder.path().join(folder)).into_iter().flatten();
+            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
+        };
+        ["blobs/sha256", "blobs/sha512", "spool"].into_iter().flat_map(names).collect()
+    }
+
+    /// One upstream with this transport.
+    pub(crate) async fn with_transport(
+        config: registry::Config,
+        transport: impl FnOnce(&Upstream) -> Transport,
+    ) -> Self {
+        let mut world = Self::prepare(vec![config]).await;
+        world.transport = transport(&world.upstreams[0]);
+        world.bootstrapped().await
+    }
+
+    /// One upstream on this machine with this host name.
+    pub(crate) async fn with_host_name(name: &str, transport: Transport) -> Self {
+        let mut world = Self::prepare(vec![registry::Config::default()]).await;
+        let url = format!("http://{name}:{}", world.upstreams[0].addr().port());
+        world.settings[0].url = url.parse().unwrap();
+        world.transport = transport;
+        world.bootstrapped().await
+    }
+
+    async fn bootstrapped(mut self) -> Self {
+        let bootstrap = Bootstrap {
+            group_path: "default".into(),
+            registry_name: "default".into(),
+            upstreams: self.settings.clone(),
+        };
+        self.meta.propose(Command::Bootstrap(bootstrap)).await.unwrap();
+        self.start_gateway().await;
+        self
+    }
+
+    async fn start_gateway(&mut self) {
+        assert!(
+            self.running.as_ref().is_none_or(|running| running.stop.is_cancelled()),
+            "the gateway is running: stop it first"
+        );
+        let telemetry = Telemetry::new().unwrap();
+        let mut storage = roadstead_storage::config::Config::local(self.folder.path().join("blobs"));
+        storage.min_free_bytes = self.min_free_bytes;
+        let opened = roadstead_storage::open(&storage, &checksum_keys(), &telemetry.meter()).await.unwrap();
+        self.segments = Some(opened.segments);
+        let directory = async || opened.store;
+        self.store = Some(match &self.store_kind {
+            StoreKind::Directory => directory().await,
+            StoreKind::Signing => SigningStore::new(directory().await),
+            StoreKind::FailingWrites(failure) => FailingWrites::new(directory().await, *failure),
+            StoreKind::Bucket(bucket) => bucket.stack(&storage, &telemetry.meter()).await,
+        });
+        let (config, components) = self.parts("test", telemetry);
+        self.running = Some(launch(config, components).await);
+    }
+
+    /// Starts a second gateway in the same cluster.
+    pub(crate) async fn second_gateway(&self) -> OtherGateway {
+        self.gateway_named("second").await
+    }
+
+    /// Starts another gateway in the same cluster. It has its own runtime, so that a test can kill it.
+    pub(crate) async fn gateway_named(&self, name: &str) -> OtherGateway {
+        let (config, components) = self.parts(name, Telemetry::new().unwrap());
+        OtherGateway::start(name, config, components).await
+    }
+
+    /// The same, with a connection to the leases that the test controls.
+    pub(crate) async fn gateway_over(&self, line: &Arc<LeaseConnection>, name: &str) -> OtherGateway {
+        let (config, mut components) = self.parts(name, Telemetry::new().unwrap());
+        components.leases = Arc::clone(line) as Arc<_>;
+        OtherGateway::start(name, config, components).await
+    }
+
+    /// The same, but peers cannot reach it: it announces an address without a listener.
+    pub(crate) async fn unreachable_gateway(&self, name: &str) -> OtherGateway {
+        let (mut config, components) = self.parts(name, Telemetry::new().unwrap());
+        let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        config.peer_address = Some(unused.to_string());
+        OtherGateway::start(name, config, components).await
+    }
+
+    /// Starts a gateway in another region with its own bucket. It reads the bucket of this region through `reading`.
+    pub(crate) async fn gateway_in(
+        &self,
+        region: &str,
+        reading: impl FnOnce(Arc<dyn BlobStore>) -> Arc<dyn BlobStore>,
+    ) -> OtherGateway {
+        let telemetry = Telemetry::new().unwrap();
+        let storage = roadstead_storage::config::Config::local(self.folder.path().join(region));
+        let store = roadstead_storage::open(&storage, &checksum_keys(), &telemetry.meter()).await.unwrap().store;
+        let (mut config, mut components) = self.parts(region, telemetry);
+        let here = reading(std::mem::replace(&mut components.store, store));
+        components.regions = HashMap::from([(std::mem::replace(&mut config.region, region.parse().unwrap()), here)]);
+        OtherGateway::start(region, config, components).await
+    }
+
+    /// The configuration and the components of a gateway in this cluster.
+    pub(crate) fn parts(&self, name: &str, telemetry: Telemetry) -> (Config, Components) {
+        let store = Arc::clone(self.store.as_ref().unwrap());
+        let segments = self.segments.clone().unwrap();
+        let exchange = ReqwestExchange::resolving(&self.transport, Arc::clone(&self.names)).unwrap();
+        let exchange: Arc<dyn HttpExchange> = if self.as_hub {
+            Arc::new(RedirectToUpstream(exchange, self.upstream().addr()))
+        } else {
+            Arc::new(exchange)
+        };
+        let components = Components {
+            nodes: None,
+            meta: Arc::clone(&self.meta) as Arc<_>,
+            leases: Arc::clone(&self.meta) as Arc<_>,
+            store,
+            segments,
+            regions: HashMap::new(),
+            exchange: Arc::new(RightTime(exchange, Arc::clone(&self.clock))),
+            identities: Arc::new(ReqwestExchange::new(&Transport::default().to_any_address()).unwrap()),
+            clock: Arc::clone(&self.clock) as Arc<_>,
+            keyring: Arc::new(Keyring::from_hex(&self.keys).unwrap()),
+            telemetry,
+            dialer: roadstead_rpc::Dialer::new(None),
+            certificate: None,
+        };
+        let config = Config {
+            anonymous_pull: if self.anonymous { AnonymousPull::On } else { AnonymousPull::Off },
+            trusted_proxies: self.trusted_proxies.clone(),
+            limits: self.limits,
+            own_secrets: vec![Secret::new("the-key-of-the-bucket")],
+            mirror_registry: self.mirror,
+            audit_dir: self.folder.path().join("audit").join(name),
+            min_free_bytes: self.min_free_bytes,
+            space: self.storage.clone(),
+            redirects: self.redirects.clone(),
+            prefetch: self.prefetch,
+            drain_timeout: TIMEOUT,
+            timeouts: self.timeouts,
+            ..Config::new(GatewayId(name.into()), self.folder.path())
+        };
+        (config, components)
+    }
+
+    /// Drains the gateway. When this returns, all work is finished and recorded.
+    pub(crate) async fn stop(&mut self) {
+        // The drain would only wait for our idle connections.
+        self.client = client();
+        self.store = None;
+        self.segments = None;
+        let running = self.running.take().unwrap();
+        running.stop.cancel();
+        tokio::time::timeout(TIMEOUT, running.served).await.expect("the gateway drains").unwrap();
+    }
+
+    /// Restarts the gateway: memory is lost, metadata and storage remain.
+    pub(crate) async fn restart(&mut self) {
+        self.stop().await;
+        self.start_gateway().await;
+    }
+
+    /// The same with these redirect settings, over a store with presigned URLs.
+    pub(crate) async fn redirecting(mut self, redirects: Option<Redirects>) -> Self {
+        self.redirects = redirects;
+        self.store_kind = StoreKind::Signing;
+        self.restart().await;
+        self
+    }
+
+    /// The same with trusted proxies in these networks.
+    pub(crate) async fn behind(mut self, proxies: &[&str]) -> Self {
+        self.trusted_proxies = proxies.iter().map(|network| network.parse().unwrap()).collect();
+        self.restart().await;
+        self
+    }
+
+    /// The same with this many parallel prefetches.
+    pub(crate) async fn prefetching(mut self, at_once: usize) -> Self {
+        self.prefetch = NonZeroUsize::new(at_once).map(|at_once| Prefetch { at_once });
+        self.restart().await;
+        self
+    }
+
+    /// The same over a store without presigned URLs.
+    pub(crate) async fn unsigned(mut self) -> Self {
+        self.store_kind = StoreKind::Directory;
+        self.restart().await;
+        self
+    }
+
+    /// Starts a stopped gateway again.
+    pub(crate) async fn start_again(&mut self) {
+        self.start_gateway().await;
+    }
+
+    /// Starts to drain the gateway. The handle completes when the gateway has ended.
+    pub(crate) fn begin_stop(&mut self) -> JoinHandle<()> {
+        let running = self.running.as_mut().unwrap();
+        running.stop.cancel();
+        std::mem::replace(&mut running.served, tokio::spawn(async {}))
+    }
+
+    /// Waits until the gateway accepts no new connections.
+    pub(crate) async fn until_refused(&self) {
+        let address = self.base().trim_start_matches("http://").to_owned();
+        let refused = async || tokio::net::TcpStream::connect(&address).await.is_err();
+        eventually("the listener closes", refused).await;
+    }
+
+    pub(crate) fn upstream(&self) -> &Upstream {
+        &self.upstreams[0]
+    }
+
+    pub(crate) fn url(&self, path: &str) -> String {
+        format!("{}/v2/virtual_registries/container/1/{path}", self.running.as_ref().unwrap().base)
+    }
+
+    pub(crate) fn base(&self) -> String {
+        self.running.as_ref().unwrap().base.clone()
+    }
+
+    /// The configuration in the metadata.
+    pub(crate) async fn configuration(&self) -> Configuration {
+        self.meta.configuration(Consistency::Local).await.unwrap()
+    }
+
+    pub(crate) async fn metrics(&self) -> String {
+        let url = format!("{}/metrics", self.running.as_ref().unwrap().admin);
+        self.client.get(url).send().await.unwrap().text().await.unwrap()
+    }
+
+    /// See [`has_sample`].
+    pub(crate) async fn counted(&self, name: &str, label: &str) -> bool {
+        has_sample(&self.metrics().await, name, label)
+    }
+
+    /// Sends a request to a URL.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        url: &str,
+        headers: &[(&str, &str)],
+    ) -> reqwest::Result<reqwest::Response> {
+        let mut request = self.client.request(method, url);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.send().await
+    }
+
+    /// Sends a request with a body to a URL.
+    pub(crate) async fn send_body(
+        &self,
+        method: Method,
+        url: &str,
+        headers: &[(&str, &str)],
+        body: String,
+    ) -> reqwest::Result<reqwest::Response> {
+        let mut request = self.client.request(method, url).body(body);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.send().await
+    }
+
+    /// Credentials of an upstream, encrypted with the gateway's key.
+    pub(crate) fn credentials(username: &str, password: &str) -> Credentials {
+        Keyring::from_hex(KEY).unwrap().credentials(username, &Secret::new(password)).unwrap()
+    }
+}
+
+async fn launch(mut config: Config, components: Components) -> Running {
+    let [listener, admin, peers] =
+        [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).map(|listener| {
+            listener.set_nonblocking(true).unwrap();
+            TcpListener::from_std(listener).unwrap()
+        });
+    config.peer_address.get_or_insert(peers.local_addr().unwrap().to_string());
+    let gateway = Gateway::start(config, components).await.unwrap().with_peers(peers);
+    let base = format!("http://{}", listener.local_addr().unwrap());
+    let admin_base = format!("http://{}", admin.local_addr().unwrap());
+    let stop = CancellationToken::new();
+    let served = tokio::spawn(gateway.serve(listener, admin, stop.clone()));
+    Running { base, admin: admin_base, stop, served }
+}
+
+/// An additional gateway.
+pub(crate) struct OtherGateway {
+    name: String,
+    running: Running,
+    runtime: Option<tokio::runtime::Runtime>,
+}
+
+impl OtherGateway {
+    pub(crate) async fn start(name: &str, config: Config, components: Components) -> Self {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let (started, running) = tokio::sync::oneshot::channel();
+        runtime.spawn(async move { started.send(launch(config, components).await).ok().unwrap() });
+        Self { name: name.to_owned(), running: running.await.unwrap(), runtime: Some(runtime) }
+    }
+
+    pub(crate) fn url(&self, path: &str) -> String {
+        format!("{}/v2/virtual_registries/container/1/{path}", self.running.base)
+    }
+
+    pub(crate) fn base(&self) -> &str {
+        &self.running.base
+    }
+
+    /// The URL of the admin listener.
+    pub(crate) fn admin(&self) -> &str {
+        &self.running.admin
+    }
+
+    /// Kills the gateway with all its tasks. The cluster has not detected it yet.
+    pub(crate) fn kill(mut self) {
+        self.runtime.take().unwrap().shutdown_background();
+    }
+
+    /// The same, and ends its session in the metadata.
+    pub(crate) async fn kill_and_end_session(self, world: &World) {
+        let name = self.name.clone();
+        self.kill();
+        world.meta.lose(&name).await.unwrap();
+    }
+
+    /// See [`has_sample`].
+    pub(crate) async fn counted(&self, name: &str, part: &str) -> bool {
+        let url = format!("{}/metrics", self.running.admin);
+        let metrics = client().get(url).send().await.unwrap().text().await.unwrap();
+        has_sample(&metrics, name, part)
+    }
+
+    /// Starts to drain the gateway.
+    pub(crate) fn begin_stop(&self) {
+        self.running.stop.cancel();
+    }
+
+    /// Drains the gateway. When this returns, all work is finished and recorded.
+    pub(crate) async fn stop(mut self) {
+        self.begin_stop();
+        self.ended().await;
+    }
+
+    /// Waits until the gateway has ended.
+    pub(crate) async fn ended(&mut self) {
+        tokio::time::timeout(TIMEOUT, &mut self.running.served).await.expect("it ends").unwrap();
+    }
+}
+
+impl Drop for OtherGateway {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// A transport that allows upstreams on this machine.
+pub(crate) fn to_loopback() -> Transport {
+    let loopback = ["127.0.0.0/8", "::1/128"].map(|network| network.parse().unwrap());
+    Transport { network: NetworkPolicy::opening(loopback.into()), ..Transport::default() }
+}
+
+/// The client follows no redirects, because tests check them.
+pub(crate) fn client() -> reqwest::Client {
+    reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap()
+}
+
+/// Polls until the condition holds, and yields to other tasks in between.
+pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let waited = tokio::time::timeout(TIMEOUT, async {
+        while !holds().await {
+            tokio::task::yield_now().await;
+        }
+    });
+    assert!(waited.await.is_ok(), "{what}");
+}
+
+/// Whether a line starts with this name and contains this text. A value of zero counts only if the text asks for it.
+fn has_sample(metrics: &str, name: &str, part: &str) -> bool {
+    let mut samples = metrics.lines().filter(|line| part.ends_with(" 0") || !line.ends_with(" 0"));
+    samples.any(|line| line.starts_with(name) && line.contains(part))
+}

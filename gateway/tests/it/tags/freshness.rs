@@ -1,0 +1,330 @@
+//! Tags over time. Each test covers one state of a cached tag. Tags that expire soon are tested in `refresh_ahead`, tags that
+//! are not cached in `error_kinds`.
+
+use std::time::{Duration, Instant};
+
+use roadstead_base::config::Timeouts;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::index::Index;
+use roadstead_loadtest::registry::{self, Effect, Fault, Kind};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::OnNotFound;
+
+use crate::support::world::{World, blob, eventually, manifest};
+
+const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+
+async fn pulled(world: &World, image: &Image) {
+    world.upstream().push("a", "x", image);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    world.tag_recorded("a", "x").await;
+}
+
+#[tokio::test]
+async fn row_digest_addressed_content_is_never_stale_and_never_revalidated() {
+    let mut world = World::start().await;
+    let image = Image::builder(20).layers(&[10]).build();
+    pulled(&world, &image).await;
+    let layer = image.layers()[0].digest();
+    world.get(&blob("a", layer)).await;
+    world.settle(layer).await;
+    let requests = world.upstream().counters().total();
+    for _ in 0..2 {
+        world.clock.advance(VALIDITY * 500);
+        for path in [manifest("a", image.digest()), blob("a", layer)] {
+            let answer = world.get(&path).await;
+            assert_eq!((answer.header("cache-status"), answer.header("age")), ("roadstead; hit", ""), "{path}");
+        }
+        world.restart().await;
+    }
+    assert_eq!(world.upstream().counters().total(), requests);
+}
+
+#[tokio::test]
+async fn row_tag_fresh_makes_no_upstream_contact() {
+    let mut world = World::start().await;
+    let image = Image::builder(21).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.clock.advance(Duration::from_secs(100));
+    let requests = world.upstream().counters().total();
+    for _ in 0..2 {
+        let answer = world.get(&manifest("a", "x")).await;
+        assert_eq!((answer.header("cache-status"), answer.digest().as_str()), ("roadstead; hit", image.digest()));
+        assert_eq!(answer.header("age"), "100", "seconds since the upstream confirmed it");
+        world.restart().await;
+    }
+    assert_eq!(world.upstream().counters().total(), requests);
+}
+
+#[tokio::test]
+async fn row_tag_fresh_is_checked_again_if_its_image_was_deleted_upstream() {
+    let world = World::start().await;
+    let [old, new] = [1, 2].map(|seed| Index::of_platforms(seed, &[("linux", "amd64")], &[1000]));
+    let manifest_of = |index: &Index| index.images()[0].digest().to_owned();
+    for is_layer_deleted in [false, true] {
+        let repository = if is_layer_deleted { "layer" } else { "manifest" };
+        let deleted = if is_layer_deleted { old.images()[0].layers()[0].digest() } else { old.images()[0].digest() };
+        world.upstream().push(repository, "x", &old);
+        assert_eq!(world.get(&manifest(repository, "x")).await.digest(), old.digest());
+        if is_layer_deleted {
+            assert_eq!(world.get(&manifest(repository, &manifest_of(&old))).await.status.as_u16(), 200);
+        }
+        world.tag_recorded(repository, "x").await;
+        world.upstream().push(repository, "x", &new);
+        world.upstream().remove(repository, deleted);
+        world.clock.advance(Duration::from_secs(60));
+        assert_eq!(world.get(&manifest(repository, "x")).await.digest(), old.digest());
+        let path = if is_layer_deleted { blob(repository, deleted) } else { manifest(repository, deleted) };
+        assert_eq!(world.get(&path).await.status.as_u16(), 404);
+        assert_eq!(world.get(&manifest(repository, "x")).await.digest(), new.digest(), "{repository}");
+    }
+}
+
+#[tokio::test]
+async fn all_gateways_check_a_tag_whose_image_was_deleted_although_the_rate_budget_is_low() {
+    let world = World::start().await;
+    let second = world.second_gateway().await;
+    let budget = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
+    world.upstream().set_faults(budget.map(|(name, value)| Fault::header(name, value)));
+    let [old, new] = [1, 2].map(|seed| Index::of_platforms(seed, &[("linux", "amd64")], &[1000]));
+    world.upstream().push("a", "x", &old);
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    world.upstream().push("a", "x", &new);
+    world.upstream().remove("a", old.images()[0].digest());
+    world.clock.advance(Duration::from_secs(60));
+    assert_eq!(world.get(&manifest("a", old.images()[0].digest())).await.status, 404);
+    let has_moved = async || world.get_url(&second.url(&manifest("a", "x"))).await.digest() == new.digest();
+    eventually("the second gateway serves the new image", has_moved).await;
+}
+
+#[tokio::test]
+async fn row_tag_expired_with_the_same_digest_is_extended_by_head_alone() {
+    let world = World::start().await;
+    let image = Image::builder(1).layers(&[10]).build();
+    world.upstream().push("a", "x", &image);
+    let first = world.get(&manifest("a", "x")).await;
+    assert_eq!(first.header("age"), "", "what has just come has no age");
+    world.tag_recorded("a", "x").await;
+    world.clock.advance(VALIDITY);
+    let answer = world.get(&manifest("a", "x")).await;
+    assert_eq!(answer.header("cache-status"), "roadstead; fwd=stale; fwd-status=200; detail=revalidated");
+    assert_eq!((answer.digest().as_str(), answer.header("age")), (image.digest(), "0"));
+    let counters = world.upstream().counters();
+    assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 1));
+    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit", "validity is extended");
+    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 1);
+}
+
+#[tokio::test]
+async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
+    let world = World::start().await;
+    let old = Image::builder(2).layers(&[10]).build();
+    let new = Image::builder(3).layers(&[10]).build();
+    pulled(&world, &old).await;
+    world.upstream().push("a", "x", &new);
+    world.clock.advance(VALIDITY);
+    // Many clients pull while the new manifest is being downloaded. All of them receive the new one.
+    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
+    let path = manifest("a", "x");
+    let pulls = futures::future::join_all((0..20).map(|_| world.get(&path)));
+    let release = async {
+        world.upstream().wait_for(|counters| counters.of(Kind::ManifestGet) == 2).await;
+        world.upstream().set_faults([]);
+        world.upstream().release();
+    };
+    for answer in tokio::join!(pulls, release).0 {
+        assert_eq!((answer.header("docker-content-digest"), answer.digest().as_str()), (new.digest(), new.digest()));
+    }
+    let counters = world.upstream().counters();
+    assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (2, 1));
+}
+
+#[tokio::test]
+async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days() {
+    // The last fault is an upstream that does not answer, which takes this long.
+    let timeouts = Timeouts { stale: Duration::from_secs(8), ..Timeouts::default() };
+    let world = World::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await;
+    let image = Image::builder(4).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.get(&blob("a", image.layers()[0].digest())).await;
+    world.settle(image.layers()[0].digest()).await;
+    let mut age = VALIDITY;
+    world.clock.advance(VALIDITY);
+    for (fault, reason) in [
+        (Fault::status(500, "UNKNOWN"), "server_error"),
+        (Fault::status(429, "TOOMANYREQUESTS"), "rate_limited"),
+        (Fault::bare_status(401, "who are you"), "unauthorized"),
+        (Fault::bare_status(403, "blocked"), "forbidden"),
+        (Fault::new(Effect::Disconnect), "connection"),
+        (Fault::new(Effect::Hold), "timeout"),
+    ] {
+        world.upstream().set_faults([fault]);
+        let answer = world.get(&manifest("a", "x")).await;
+        assert_eq!(
+            (answer.digest().as_str(), answer.header("age")),
+            (image.digest(), &*age.as_secs().to_string()),
+            "{reason}"
+        );
+        let past = (age - VALIDITY).as_secs();
+        let sign = if past == 0 { "" } else { "-" };
+        assert_eq!(answer.header("cache-status"), format!("roadstead; hit; ttl={sign}{past}; detail={reason}"));
+        assert!(world.counted("roadstead_stale_answers_total", &format!("reason=\"{reason}\"")).await, "{reason}");
+        world.clock.advance(Duration::from_secs(60));
+        age += Duration::from_secs(60);
+    }
+    world.upstream().stop().await;
+    world.clock.advance(Duration::from_secs(7 * 24 * 3600));
+    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 502, "stale for a week, not for ever");
+    assert_eq!(world.get(&manifest("a", image.digest())).await.digest(), image.digest());
+    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 200);
+}
+
+/// The first upstream answers late, and the token endpoint of the second one hangs. One deadline applies to both
+/// together.
+///
+/// The times are far apart, so that a busy machine cannot confuse them. Production waits for 2 s.
+#[tokio::test]
+async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lookup() {
+    const LATE: Duration = Duration::from_secs(6);
+    const DEADLINE: Duration = Duration::from_secs(8);
+    assert_eq!(Timeouts::default().stale, Duration::from_secs(2));
+    let timeouts = Timeouts { stale: DEADLINE, ..Timeouts::default() };
+    let mut configs = vec![registry::Config::default(); 3];
+    configs[1].auth = registry::Auth::Token(registry::TokenAuth { expires_in: Some(60), ..Default::default() });
+    let world = World::with_timeouts_and_settings(configs, timeouts, |_| {}).await;
+    let image = Image::builder(22).layers(&[10]).build();
+    world.upstreams[1].push("a", "x", &image);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    world.clock.advance(VALIDITY);
+    world.upstreams[0].set_faults([Fault::latency(LATE)]);
+    world.upstreams[1].set_faults([Fault::new(Effect::Hold).on(Kind::Token)]);
+    let pull = async || {
+        let began = Instant::now();
+        let answer = world.get(&manifest("a", "x")).await;
+        assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=0; detail=timeout");
+        assert_eq!(answer.digest(), image.digest());
+        began.elapsed()
+    };
+    let first = pull().await;
+    assert!((DEADLINE..LATE + DEADLINE).contains(&first), "{first:?}");
+    assert!(pull().await < DEADLINE, "the next one does not wait for the same");
+    // The lookup continued in the background, so the late answers are still used.
+    world.upstreams[1].wait_for(|counters| counters.of(Kind::Token) == 2).await;
+    world.upstreams[1].set_faults([]);
+    world.upstreams[1].release();
+    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    eventually("the tag is fresh again", async || {
+        world.get(&manifest("a", "x")).await.header("cache-status") == "roadstead; hit"
+    })
+    .await;
+    assert_eq!(world.upstreams[2].counters().total(), 0);
+}
+
+#[tokio::test]
+async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
+    let world = World::start().await;
+    let image = Image::builder(5).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.clock.advance(VALIDITY);
+    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    for _ in 0..5 {
+        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    }
+    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 1);
+}
+
+#[tokio::test]
+async fn row_tag_expired_and_the_upstream_says_404_is_stale_for_a_day() {
+    let world = World::start().await;
+    let image = Image::builder(6).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.upstream().remove("a", "x");
+    world.clock.advance(VALIDITY);
+    let answer = world.get(&manifest("a", "x")).await;
+    assert_eq!(
+        (answer.digest().as_str(), answer.header("cache-status")),
+        (image.digest(), "roadstead; hit; ttl=0; detail=not-found")
+    );
+    // The event is counted, and a burst of pulls causes one request.
+    assert!(world.counted("roadstead_stale_answers_total", "reason=\"not-found\"").await);
+    for _ in 0..5 {
+        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    }
+    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 1);
+    world.clock.advance(Duration::from_secs(23 * 3600));
+    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 200);
+    world.clock.advance(Duration::from_secs(2 * 3600));
+    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 404);
+}
+
+#[tokio::test]
+async fn row_tag_expired_and_the_upstream_says_404_can_be_404_at_once() {
+    let world =
+        World::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone).await;
+    let image = Image::builder(7).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.upstream().remove("a", "x");
+    world.clock.advance(VALIDITY);
+    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 404);
+}
+
+#[tokio::test]
+async fn a_tag_that_was_restored_is_served_again() {
+    let mut world = World::start().await;
+    let image = Image::builder(23).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.upstream().remove("a", "x");
+    world.clock.advance(VALIDITY);
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    world.restart().await;
+    world.upstream().push("a", "x", &image);
+    assert_eq!(
+        world.get(&manifest("a", "x")).await.header("cache-status"),
+        "roadstead; fwd=stale; fwd-status=200; detail=revalidated"
+    );
+    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
+}
+
+#[tokio::test]
+async fn validity_zero_means_no_revalidation() {
+    let world = World::with(vec![registry::Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
+    let image = Image::builder(8).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.clock.advance(Duration::from_secs(400 * 24 * 3600));
+    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
+}
+
+#[tokio::test]
+async fn revalidation_works_without_head_and_without_digest_headers() {
+    let world = World::start().await;
+    let image = Image::builder(9).layers(&[10]).build();
+    pulled(&world, &image).await;
+    world.clock.advance(VALIDITY);
+    world.upstream().set_faults([Fault::refuse_head()]);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    world.tag_recorded("a", "x").await;
+    world.clock.advance(VALIDITY);
+    world.upstream().set_faults([Fault::new(Effect::OmitDigest)]);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    assert_eq!(world.upstream().counters().of(Kind::ManifestGet), 3);
+}
+
+#[tokio::test]
+async fn a_deleted_tag_is_not_served_during_an_outage() {
+    let world =
+        World::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone).await;
+    let image = Image::builder(61).layers(&[10]).build();
+    world.upstream().push("a", "x", &image);
+    world.get(&manifest("a", "x")).await;
+    world.tag_recorded("a", "x").await;
+    world.upstream().remove("a", "x");
+    world.clock.advance(Duration::from_secs(25 * 3600));
+    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 404);
+    world.tag_recorded("a", "x").await;
+    world.clock.advance(Duration::from_secs(60));
+    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 502);
+}

@@ -1,0 +1,9 @@
+//! Which image a tag stands for, and for how long.
+
+mod budget;
+pub(crate) mod clocks;
+mod copies;
+mod epochs;
+mod freshness;
+mod refresh_ahead;
+mod upstream_lookup;

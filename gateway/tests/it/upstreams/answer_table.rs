@@ -1,0 +1,153 @@
+//! Compares the table "What an answer means" in the operator's page with what a gateway does.
+
+use reqwest::Method;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::Config;
+
+use crate::support::front::Reply::{
+    self, AskForPassword, AskForToken, Code, Disconnect, Issue, Page, Pass, Redirect, Silence, Text,
+};
+use crate::support::front::To::{self, Login, RedirectTarget, Repository, Root, Token};
+use crate::support::front::{Front, Script};
+use crate::support::world::{World, blob, manifest};
+
+const PAGE: &str = include_str!("../../../../docs/operators/upstreams.md");
+const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
+
+/// A registry without sign-in, whose `/v2/` works.
+fn open(to: To, repository: Reply) -> Reply {
+    if to == Root { Pass } else { repository }
+}
+
+/// A registry with Basic authentication, and its replies to the password.
+fn basic(to: To, sent: &str, root: Reply, repository: Reply) -> Reply {
+    match (to, sent) {
+        (_, "") => AskForPassword,
+        (Root, _) => root,
+        _ => repository,
+    }
+}
+
+/// A registry that asks for a token again and again, and the replies of its token endpoint.
+fn tokens(to: To, login: Reply, token: Reply) -> Reply {
+    match to {
+        Login => login,
+        Token => token,
+        _ => AskForToken,
+    }
+}
+
+/// The beginning of a row, whether credentials are stored, and an upstream that the row describes.
+#[rustfmt::skip]
+const EXAMPLES: &[(&str, bool, Script)] = &[
+    ("404 from the registry", false, |_, _| Pass),
+    ("404 from the registry", false, |to, _| open(to, Text(404, "not found"))),
+    ("400 with the code `NAME_INVALID`", false, |to, _| open(to, Code(400, "NAME_INVALID"))),
+    ("403 with the code `DENIED` to an anonymous", false, |to, _| open(to, Code(403, "DENIED"))),
+    ("401 for this repository", false, |to, _| tokens(to, Issue("a"), Issue("a"))),
+    ("401 for this repository", true, |to, _| tokens(to, Issue("a"), Code(401, "UNAUTHORIZED"))),
+    ("401 for this repository", true, |to, sent| basic(to, sent, Pass, AskForPassword)),
+    ("403 with the code `DENIED` for this", true, |to, sent| basic(to, sent, Pass, Code(403, "DENIED"))),
+    ("403 with the code `DENIED` for this", true, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
+    ("its token endpoint gives no token", false, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
+    ("412, 451", false, |_, _| Code(451, "DENIED")),
+    ("508", false, |_, _| Code(508, "UNSUPPORTED")),
+    ("a signed schema 1", false, |_, _| Text(200, SCHEMA_1)),
+    ("429", false, |_, _| Page(429)),
+    ("429", true, |to, _| if to == Root { Page(429) } else { Code(404, "NAME_UNKNOWN") }),
+    ("5xx", false, |_, _| Page(503)),
+    ("no connection", false, |_, _| Disconnect),
+    ("no answer in time", false, |_, _| Silence),
+    ("the stored credentials", true, |_, _| AskForPassword),
+    ("the stored credentials", true, |to, _| open(to, AskForPassword)),
+    ("the stored credentials", true, |to, _| tokens(to, Code(403, "DENIED"), Code(403, "DENIED"))),
+    ("the stored credentials", true, |to, _| if to == Root { AskForPassword } else { Code(404, "NAME_UNKNOWN") }),
+    ("any other 401 or 403", false, |_, _| Code(403, "DENIED")),
+    ("any other 401 or 403", true, |to, sent| basic(to, sent, Page(403), Page(403))),
+    ("any other 401 or 403", true, |to, _| tokens(to, Page(401), Page(401))),
+    ("any other 401 or 403", true, |to, _| if to == Repository { AskForToken } else { Code(403, "DENIED") }),
+    ("any other 401 or 403", false, |to, _| tokens(to, Pass, Text(403, r#"{"code":"Blocked"}"#))),
+    ("any other 401 or 403", false, |to, _| tokens(to, Pass, Text(403, r#"{"code":"FORBIDDEN"}"#))),
+    ("any other 404", false, |_, _| Text(404, r#"{"code":"NOT_FOUND"}"#)),
+    ("any other 404", false, |to, _| open(to, Page(404))),
+    ("any other 404", false, |_, _| Text(404, r#"{"code":"NoRoute"}"#)),
+    ("200 with", false, |_, _| Page(200)),
+    ("200 with", false, |_, _| Text(200, r#"{"status":"maintenance"}"#)),
+    ("200 with", true, |to, _| if to == Root { Page(200) } else { Code(404, "NAME_UNKNOWN") }),
+    ("anything else", false, |to, _| open(to, if to == RedirectTarget { Text(404, "") } else { Redirect })),
+];
+
+/// The cells of each row. A full queue is no answer of an upstream; `turns` tests it.
+fn rows() -> Vec<Vec<&'static str>> {
+    let table = PAGE.lines().skip_while(|line| !line.starts_with("| the upstream | means |")).skip(2);
+    let rows = table.take_while(|line| line.starts_with('|')).filter(|line| !line.contains("`queue_full`"));
+    rows.map(|line| line.split('|').skip(1).map(str::trim).collect()).collect()
+}
+
+/// What the gateway does, if the row says something else. Only the second upstream has the image.
+async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &str) -> Option<String> {
+    let credentials = has_credentials.then(|| World::credentials("robot", "secret"));
+    let world = World::with(vec![Config::default(); 2], |settings| settings[0].credentials = credentials).await;
+    world.upstreams[1].push("a", "x", &Image::builder(1).layers(&[10]).build());
+    let (_front, gateway) = Front::start(&world, script).await;
+    let answer = world.get_url(&gateway.url(path)).await;
+    for other in ["b", "c", "d", "e", "f"] {
+        world.get_url(&gateway.url(&manifest(other, "x"))).await;
+    }
+    let means = match world.upstreams[1].counters().total() {
+        1.. => "not here",
+        _ if answer.header("retry-after").is_empty() => "refused",
+        _ if gateway.counted("roadstead_upstream_credentials_refused", "} 1").await => "a fault of the account",
+        _ if gateway.counted("roadstead_upstream_breaker", "} 2").await => "a fault of the upstream",
+        _ => "a fault of the image",
+    };
+    let mut is_counted = false;
+    for outcome in row[2].split('`').skip(1).step_by(2) {
+        is_counted |= gateway.counted("roadstead_upstream_requests_total", &format!("outcome=\"{outcome}\"")).await;
+    }
+    let gets = if answer.status.is_success() { "the answer of the next" } else { answer.status.as_str() };
+    let is_same = row[1].starts_with(means) && is_counted && row[3].starts_with(gets);
+    (!is_same).then(|| format!("{path}: {means}, {gets}, counted as documented: {is_counted}"))
+}
+
+#[tokio::test]
+async fn every_answer_means_what_the_table_says() {
+    let rows = rows();
+    let mut deviations = Vec::new();
+    for row in &rows {
+        assert!(EXAMPLES.iter().any(|(start, ..)| row[0].starts_with(start)), "no example for: {}", row[0]);
+    }
+    for (number, (start, has_credentials, script)) in EXAMPLES.iter().enumerate() {
+        let row = rows.iter().find(|row| row[0].starts_with(start)).expect(start);
+        for path in ["a/manifests/x", "a/tags/list"].into_iter().take(if start.contains("schema") { 1 } else { 2 }) {
+            let found = deviation(row, *has_credentials, *script, path).await;
+            deviations.extend(found.map(|found| format!("example {number} ({start}): {found}")));
+        }
+    }
+    assert!(deviations.is_empty(), "{deviations:#?}");
+}
+
+#[tokio::test]
+async fn a_page_is_no_blob_and_no_list_of_referrers() {
+    let world = World::start().await;
+    let image = Image::builder(1).layers(&[10]).build();
+    let (_front, gateway) = Front::start(&world, |_, _| Page(200)).await;
+    for path in [blob("a", image.layers()[0].digest()), format!("a/referrers/{}", image.digest())] {
+        for method in [Method::HEAD, Method::GET] {
+            assert_eq!(world.request_url(method, &gateway.url(&path), &[]).await.status.as_u16(), 502, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_404_page_of_the_last_upstream_is_passed_on_and_not_remembered() {
+    let world = World::start().await;
+    let image = Image::builder(1).layers(&[10]).build();
+    world.upstream().push("a", "x", &image);
+    let (front, gateway) = Front::start(&world, |_, _| Page(404)).await;
+    let answer = world.get_url(&gateway.url(&manifest("a", "x"))).await;
+    assert_eq!((answer.status.as_u16(), answer.header("retry-after")), (404, "5"));
+    assert!(answer.message().contains("may exist"), "{}", answer.message());
+    front.set(|_, _| Pass);
+    assert_eq!(world.get_url(&gateway.url(&manifest("a", "x"))).await.digest(), image.digest());
+}

@@ -1,0 +1,11 @@
+//! Requests to upstreams, and what their answers mean.
+
+mod answer_table;
+mod error_kinds;
+mod forbidden_addresses;
+mod loops;
+mod registry_habits;
+mod remembered_answers;
+mod transport;
+mod turns;
+mod upstream_refusals;

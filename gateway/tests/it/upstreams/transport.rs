@@ -1,0 +1,308 @@
+//! TLS to upstreams: trusted authorities, client certificates and HTTP versions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use http::{HeaderMap, Method};
+use roadstead_base::http_exchange::{ExchangeError, HttpExchange as _, HttpRequest};
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{
+    self, Auth, Authority, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth, Upstream,
+};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::{Command, CreateRegistry};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_upstream::ReqwestExchange;
+use roadstead_upstream::transport::connection_settings::{
+    Certificates, ClientIdentity, ConnectionSettings, HttpVersion, OriginConnection, Transport,
+};
+
+use crate::support::world::{World, blob, eventually, manifest, to_loopback};
+
+const LAYERS: usize = 4;
+
+fn authority() -> Arc<Authority> {
+    Arc::new(Authority::new("authority"))
+}
+
+fn trusting(authority: &Authority) -> Option<Certificates> {
+    Some(Certificates::from_pem(authority.pem().as_bytes()).unwrap())
+}
+
+fn identity(signed: &Signed) -> Option<ClientIdentity> {
+    Some(ClientIdentity::from_pem(signed.certificate.as_bytes(), signed.key.as_bytes()).unwrap())
+}
+
+/// Connection settings for the registry of one upstream only.
+fn only_for(upstream: &Upstream, settings: ConnectionSettings) -> Transport {
+    let host = upstream.addr().to_string().parse().unwrap();
+    Transport { connections: vec![OriginConnection { host, settings, groups: vec![GroupId(1)] }], ..to_loopback() }
+}
+
+/// The same, with an authority that is trusted for all upstreams.
+fn among_trusted(authority: &Authority, upstream: &Upstream, settings: ConnectionSettings) -> Transport {
+    Transport { authorities: trusting(authority), ..only_for(upstream, settings) }
+}
+
+fn with_tls(tls: Tls) -> registry::Config {
+    registry::Config { tls: Some(tls), ..registry::Config::default() }
+}
+
+fn pushed(world: &World) -> Image {
+    let image = Image::builder(1).layers(&[300_000; LAYERS]).build();
+    world.upstream().push("a", "x", &image);
+    image
+}
+
+/// Pulls the whole image, with the layers in parallel.
+async fn pull(world: &World, image: &Image) {
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    let paths: Vec<String> = image.layers().iter().map(|layer| blob("a", layer.digest())).collect();
+    for (answer, layer) in join_all(paths.iter().map(|path| world.get(path))).await.iter().zip(image.layers()) {
+        assert_eq!(answer.digest(), layer.digest());
+    }
+}
+
+/// A pull that fails with a generic upstream error, without details for the client.
+async fn refused(world: &World) {
+    let answer = world.get(&manifest("a", "x")).await;
+    assert_eq!((answer.status.as_u16(), answer.code().as_str()), (502, "UNAVAILABLE"), "{}", answer.message());
+    assert!(!answer.message().contains("ertificate"), "{}", answer.message());
+    assert!(world.metrics().await.contains("outcome=\"connection\""));
+    let counters = world.upstream().counters();
+    assert_eq!(counters.total(), 0, "no request came through");
+    assert!(counters.handshakes_failed() > 0);
+}
+
+#[tokio::test]
+async fn an_authority_is_trusted_where_it_is_configured() {
+    let authority = authority();
+    let everywhere = Transport { authorities: trusting(&authority), ..to_loopback() };
+    let world = World::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| everywhere).await;
+    let image = pushed(&world);
+    pull(&world, &image).await;
+
+    let here = |upstream: &Upstream| {
+        only_for(upstream, ConnectionSettings { authorities: trusting(&authority), ..ConnectionSettings::default() })
+    };
+    let world = World::with_transport(with_tls(Tls::new(Arc::clone(&authority))), here).await;
+    let image = pushed(&world);
+    pull(&world, &image).await;
+}
+
+#[tokio::test]
+async fn an_upstream_can_have_an_authority_of_its_own() {
+    let authority = authority();
+    let world = World::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| to_loopback()).await;
+    let image = pushed(&world);
+    refused(&world).await;
+    let upstream = world.meta.configuration(Consistency::Local).await.unwrap().upstreams.remove(0);
+    let settings = UpstreamSettings { ca: Some(authority.pem().into()), ..upstream.settings };
+    world.meta.propose(Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: None }).await.unwrap();
+    eventually("the authority is used", async || world.get(&manifest("a", "x")).await.status == 200).await;
+    pull(&world, &image).await;
+}
+
+#[tokio::test]
+async fn a_certificate_of_another_authority_is_not_trusted() {
+    for named in [None, trusting(&Authority::new("somebody else"))] {
+        let transport = Transport { authorities: named, ..to_loopback() };
+        let world = World::with_transport(with_tls(Tls::new(authority())), |_| transport).await;
+        pushed(&world);
+        refused(&world).await;
+    }
+}
+
+#[tokio::test]
+async fn blobs_use_separate_connections() {
+    let authority = authority();
+    let auth = Auth::Token(TokenAuth::default());
+    let config = registry::Config { auth, ..with_tls(Tls::new(Arc::clone(&authority))) };
+    let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
+    let world = World::with_transport(config, |_| transport).await;
+    let image = pushed(&world);
+    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+    let at_once = async {
+        world.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) == LAYERS as u64).await;
+        world.upstream().release();
+    };
+    tokio::join!(pull(&world, &image), at_once);
+
+    let counters = world.upstream().counters();
+    assert_eq!(counters.of_protocol(Kind::BlobGet, Protocol::Http1), LAYERS as u64);
+    assert_eq!(counters.connections_of(Protocol::Http1), LAYERS as u64);
+    for kind in [Kind::ManifestGet, Kind::Token] {
+        assert!(counters.of(kind) > 0, "{kind:?}");
+        assert_eq!(counters.of_protocol(kind, Protocol::Http2), counters.of(kind), "{kind:?}");
+    }
+    assert_eq!(counters.connections_of(Protocol::Http2), 1);
+}
+
+#[tokio::test]
+async fn the_configured_http_version_is_used() {
+    let http1 = Protocol::Http1;
+    let http2 = Protocol::Http2;
+    for (named, offered, used) in [
+        (HttpVersion::Http1, vec![http2, http1], http1),
+        (HttpVersion::Http2, vec![http1, http2], http2),
+        (HttpVersion::Auto, vec![http1], http1),
+    ] {
+        let authority = authority();
+        let tls = Tls { protocols: offered, ..Tls::new(Arc::clone(&authority)) };
+        let settings =
+            ConnectionSettings { http: named, authorities: trusting(&authority), ..ConnectionSettings::default() };
+        let world = World::with_transport(with_tls(tls), |upstream| only_for(upstream, settings)).await;
+        let image = pushed(&world);
+        pull(&world, &image).await;
+        let counters = world.upstream().counters();
+        assert_eq!(counters.connections_of(used), counters.connections(), "{named:?}");
+        if used == http2 {
+            assert_eq!(counters.connections(), 1, "all blobs over one connection");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_server_without_the_configured_http_version_is_an_error() {
+    let authority = authority();
+    let tls = Tls { protocols: vec![Protocol::Http1], ..Tls::new(Arc::clone(&authority)) };
+    let settings = ConnectionSettings { http: HttpVersion::Http2, ..ConnectionSettings::default() };
+    let world = World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+    pushed(&world);
+    refused(&world).await;
+}
+
+#[tokio::test]
+async fn the_configured_client_certificate_is_presented() {
+    let authority = authority();
+    let clients = Arc::new(Authority::new("clients"));
+    for protocols in [vec![Protocol::Http2, Protocol::Http1], vec![Protocol::Http1]] {
+        let tls = Tls { protocols, clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
+        let identity = identity(&clients.client("roadstead"));
+        let settings = ConnectionSettings { identity, ..ConnectionSettings::default() };
+        let world =
+            World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+        let image = pushed(&world);
+        pull(&world, &image).await;
+        let counters = world.upstream().counters();
+        assert_eq!(counters.client_certificates(), counters.connections());
+    }
+}
+
+#[tokio::test]
+async fn another_group_cannot_use_the_client_certificate() {
+    let authority = authority();
+    let clients = Arc::new(Authority::new("clients"));
+    let tls = Tls { clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
+    let settings =
+        ConnectionSettings { identity: identity(&clients.client("roadstead")), ..ConnectionSettings::default() };
+    let mut world =
+        World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+    let image = pushed(&world);
+    let group = "other".parse().unwrap();
+    let name = "other".parse().unwrap();
+    let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+    world.meta.propose(Command::CreateRegistry(create)).await.unwrap();
+    let settings = UpstreamSettings::new("same", world.upstream().url().parse().unwrap());
+    world.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
+    world.restart().await;
+    let paths = [manifest("a", "x"), manifest("a", image.digest()), blob("a", image.layers()[0].digest())];
+    for when in ["before it is cached", "when it is cached"] {
+        // Often enough to open a circuit breaker.
+        for path in paths.iter().cycle().take(18) {
+            let answer = world.get_url(&world.url(path).replace("container/1/", "container/2/")).await;
+            assert_eq!(answer.status.as_u16(), 502, "{path}, {when}");
+        }
+        pull(&world, &image).await;
+    }
+}
+
+#[tokio::test]
+async fn pulls_fail_without_a_valid_client_certificate() {
+    let authority = authority();
+    let clients = Arc::new(Authority::new("clients"));
+    for identity in [None, identity(&Authority::new("clients").client("stranger"))] {
+        let tls = Tls { clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
+        let settings = ConnectionSettings { identity, ..ConnectionSettings::default() };
+        let world =
+            World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+        pushed(&world);
+        refused(&world).await;
+    }
+}
+
+#[tokio::test]
+async fn connection_errors_state_cause_and_remedy() {
+    let authority = authority();
+    let clients = Arc::new(Authority::new("clients"));
+    let http1 = vec![Protocol::Http1];
+    let http2 = vec![Protocol::Http2];
+    let tls = |protocols: &Vec<Protocol>, clients| Tls {
+        protocols: protocols.clone(),
+        clients,
+        ..Tls::new(Arc::clone(&authority))
+    };
+    let open = |protocols| tls(protocols, None);
+    let closed = |protocols| tls(protocols, Some(Arc::clone(&clients)));
+    let plain = ConnectionSettings::default;
+    let unknown_identity = || ConnectionSettings { identity: identity(&Authority::new("x").client("x")), ..plain() };
+    let only_http2 = ConnectionSettings { http: HttpVersion::Http2, ..plain() };
+    for (tls, trusted, settings, part) in [
+        (open(&http2), None, plain(), "UnknownIssuer (its certificate is not signed by a trusted authority"),
+        (open(&http1), trusting(&authority), only_http2, "see http in an [[upstream_connection]]"),
+        (closed(&http1), trusting(&authority), plain(), "see client_certificate in an [[upstream_connection]]"),
+        (closed(&http2), trusting(&authority), plain(), "see client_certificate in an [[upstream_connection]]"),
+        (
+            closed(&http1),
+            trusting(&authority),
+            unknown_identity(),
+            "see client_certificate in an [[upstream_connection]]",
+        ),
+        (
+            closed(&http2),
+            trusting(&authority),
+            unknown_identity(),
+            "see client_certificate in an [[upstream_connection]]",
+        ),
+    ] {
+        let upstream = Upstream::start(with_tls(tls)).await.unwrap();
+        let transport = Transport { authorities: trusted, ..only_for(&upstream, settings) };
+        let request = HttpRequest {
+            method: Method::GET,
+            url: format!("{}/v2/?signature=hunter2", upstream.url()).parse().unwrap(),
+            headers: HeaderMap::new(),
+            body: None,
+            timeout: Duration::from_secs(20),
+            bulk: false,
+            referred_by: None,
+            group: None,
+            ca: None,
+        };
+        match ReqwestExchange::new(&transport).unwrap().send(request).await {
+            Err(ExchangeError::Connection(message)) => {
+                assert!(message.contains(part) && !message.contains("hunter2"), "{message}");
+            }
+            other => panic!("{part}: {other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_client_certificate_is_not_presented_to_redirect_targets() {
+    let authority = authority();
+    let clients = Arc::new(Authority::new("clients"));
+    let tls = Tls { clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
+    let config = registry::Config { redirect: Some(Redirect::default()), ..with_tls(tls) };
+    let settings =
+        ConnectionSettings { identity: identity(&clients.client("roadstead")), ..ConnectionSettings::default() };
+    let world = World::with_transport(config, |upstream| among_trusted(&authority, upstream, settings)).await;
+    let image = pushed(&world);
+    pull(&world, &image).await;
+    let counters = world.upstream().counters();
+    assert_eq!(counters.of(Kind::CdnGet), LAYERS as u64);
+    assert!(counters.client_certificates() > 0, "the registry has seen it");
+    assert_eq!(counters.cdn_client_certificates(), 0, "the other origin has not, although it asked");
+}

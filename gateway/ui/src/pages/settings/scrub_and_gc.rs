@@ -1,0 +1,226 @@
+//! The page that reports a garbage collection or a scrub while it runs.
+//!
+//! The API works only while its answer is read. The page is therefore sent in parts, one report after the other, and the style
+//! sheet shows the last one. This needs no script, keeps proxies from timing out, and stops the work when the visitor leaves.
+
+use std::time::Duration;
+
+use askama::Template;
+use axum::Router;
+use axum::routing::post;
+use futures::stream;
+use roadstead_api::{DamagedObject, Garbage, GarbageFields, Scrub, v1};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::frame::{Headline, MAINTENANCE};
+use crate::components::{Bar, ImageName, Sign, State};
+use crate::error::Result;
+use crate::format::{self, bytes, counted};
+use crate::progress::{self, Lines};
+use crate::visit::Visit;
+
+const DAMAGED_SHOWN_MAX: usize = 50;
+/// Reports get rarer, so that the page of a scrub that takes hours stays small.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/ui/settings/maintenance/gc", post(collect_garbage))
+        .route("/ui/settings/maintenance/scrub", post(scrub))
+}
+
+#[derive(Template)]
+#[template(ext = "html", source = r#"<div class="reports">{{ first }}<!--progress--></div>"#)]
+struct ReportsPage {
+    first: Report,
+}
+
+#[derive(Template)]
+#[template(path = "settings/report.html")]
+struct Report {
+    headline: Headline,
+    has_ended: bool,
+    progress: Option<Bar>,
+    damaged: Vec<DamagedObject>,
+}
+
+impl askama::filters::HtmlSafe for Report {}
+
+impl Report {
+    fn running(text: impl ToString) -> Self {
+        let headline =
+            Headline::new(text, "Leaving this page stops the work. That is harmless, and it can be started again.");
+        Self { headline, has_ended: false, progress: None, damaged: Vec::new() }
+    }
+
+    fn ended(text: impl ToString, detail: impl ToString) -> Self {
+        Self { headline: Headline::new(text, detail), has_ended: true, progress: None, damaged: Vec::new() }
+    }
+
+    fn interrupted(cause: &str) -> Self {
+        Self::ended("The work ended early.", format!("{} It can be started again.", format::sentence(cause)))
+    }
+}
+
+async fn collect_garbage(visit: Visit) -> Result {
+    let is_dry_run = visit.form.has("dry_run");
+    let lines = visit.api.lines(v1::COLLECT_GARBAGE.fields(&GarbageFields { dry_run: Some(is_dry_run) })).await?;
+    follow(&visit, "The garbage collection is running.", lines, move |line: Garbage| garbage_report(&line, is_dry_run))
+        .await
+}
+
+fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
+    if let Some(error) = &garbage.error {
+        return Report::interrupted(error);
+    }
+    let compared = format!("Compared {} with the metadata", counted(garbage.listed_objects, "stored object"));
+    if !garbage.is_complete {
+        return Report::running(format!("{compared} so far."));
+    }
+    let found = format!("{} in {}", bytes(garbage.unknown_bytes), counted(garbage.unknown_objects, "object"));
+    let text = match garbage.unknown_objects {
+        0 => "The store has no garbage to delete.".to_owned(),
+        _ if is_dry_run => format!("{found} can be deleted. Nothing was deleted yet."),
+        _ => format!("Deleted {found} that nothing referred to."),
+    };
+    let mut detail = Vec::new();
+    if garbage.listed_objects > 0 {
+        detail.push(format!("{compared}."));
+    }
+    if garbage.young_bytes > 0 {
+        let young = bytes(garbage.young_bytes);
+        detail
+            .push(format!("{young} stay for now: they are younger than an hour, and may belong to running downloads."));
+    }
+    if garbage.reclaimable_bytes > 0 {
+        detail.push(format!("{} are deleted as soon as no client reads them.", bytes(garbage.reclaimable_bytes)));
+    }
+    Report::ended(text, detail.join(" "))
+}
+
+async fn scrub(visit: Visit) -> Result {
+    let lines = visit.api.lines(v1::SCRUB).await?;
+    let mut damaged = Vec::new();
+    follow(&visit, "The verification is running.", lines, move |line: Scrub| {
+        if damaged.len() < DAMAGED_SHOWN_MAX {
+            damaged.extend(line.damaged.clone());
+        }
+        let report = scrub_report(&line);
+        if report.has_ended { Report { damaged: damaged.clone(), ..report } } else { report }
+    })
+    .await
+}
+
+fn scrub_report(scrub: &Scrub) -> Report {
+    let verified =
+        format!("Verified {} in {}.", bytes(scrub.verified_bytes), counted(scrub.verified_objects, "object"));
+    let left = scrub.damaged_objects.saturating_sub(scrub.repaired_objects);
+    let damaged = counted(scrub.damaged_objects, "missing or damaged object");
+    match &scrub.error {
+        Some(error) => Report::interrupted(error),
+        None if !scrub.is_complete => Report {
+            progress: Some(Bar::of_total(scrub.total_bytes, &[(scrub.verified_bytes, "f-accent")])),
+            ..Report::running(format!(
+                "Verified {} of {} so far.",
+                bytes(scrub.verified_bytes),
+                bytes(scrub.total_bytes)
+            ))
+        },
+        None if left > 0 => Report::ended(
+            format!("Found {damaged}, and could not repair {}.", format::count(left)),
+            format!("{verified} The next pull downloads what was not repaired."),
+        ),
+        None if scrub.damaged_objects > 0 => Report::ended(format!("Found and repaired {damaged}."), verified),
+        None if scrub.verified_objects == 0 => Report::ended("The store is empty.", "There is nothing to verify."),
+        None => Report::ended("No stored object is damaged.", verified),
+    }
+}
+
+/// Answers with the page, and with a report on each line that is due.
+async fn follow<T: DeserializeOwned + Send + 'static>(
+    visit: &Visit,
+    first: &str,
+    lines: Lines<T>,
+    describe: impl FnMut(T) -> Report + Send + 'static,
+) -> Result {
+    let page = MAINTENANCE.page(visit, &ReportsPage { first: Report::running(first) })?;
+    let work = Work { lines, started: Instant::now(), result: None };
+    let reports = stream::unfold(Some((work, describe)), |state| async move {
+        let (mut work, mut describe) = state?;
+        let report = work.next_report(&mut describe).await;
+        Some((report.to_string(), (!report.has_ended).then_some((work, describe))))
+    });
+    progress::growing(page, reports).await
+}
+
+struct Work<T> {
+    lines: Lines<T>,
+    started: Instant,
+    result: Option<Report>,
+}
+
+impl<T: DeserializeOwned> Work<T> {
+    /// Reads until a report is due, or to the end. A scrub goes on after a line with an error, so only the last line counts as the result.
+    async fn next_report(&mut self, describe: &mut impl FnMut(T) -> Report) -> Report {
+        let due = Instant::now() + (self.started.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX);
+        while let Ok(Some(line)) = self.lines.next().await {
+            let report = describe(line);
+            let is_due = Instant::now() >= due;
+            if report.has_ended {
+                self.result = Some(report);
+                if is_due {
+                    return Report::running("The work is still running.");
+                }
+            } else if is_due {
+                return report;
+            }
+        }
+        self.result
+            .take()
+            .unwrap_or_else(|| Report::interrupted("the gateway is stopping, or you have lost the role admin"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_garbage_collection_says_whether_it_has_deleted() {
+        let found = Garbage {
+            listed_objects: 9,
+            unknown_objects: 2,
+            unknown_bytes: 500,
+            is_complete: true,
+            ..Garbage::default()
+        };
+        for (garbage, is_dry_run, expected) in [
+            (
+                Garbage { is_complete: false, ..found.clone() },
+                false,
+                "Compared 9 stored objects with the metadata so far.",
+            ),
+            (Garbage { unknown_objects: 0, ..found.clone() }, false, "The store has no garbage to delete."),
+            (Garbage { error: Some("timeout".to_owned()), ..Garbage::default() }, false, "The work ended early."),
+            (found.clone(), true, "500 B in 2 objects can be deleted. Nothing was deleted yet."),
+            (found.clone(), false, "Deleted 500 B in 2 objects that nothing referred to."),
+        ] {
+            assert_eq!(garbage_report(&garbage, is_dry_run).headline.text.replace('\u{a0}', " "), expected);
+        }
+    }
+
+    #[test]
+    fn a_scrub_says_what_is_still_damaged() {
+        for (damaged_objects, repaired_objects, expected) in [
+            (0, 0, "No stored object is damaged."),
+            (1, 1, "Found and repaired 1 missing or damaged object."),
+            (3, 1, "Found 3 missing or damaged objects, and could not repair 2."),
+        ] {
+            let scrub =
+                Scrub { verified_objects: 9, damaged_objects, repaired_objects, is_complete: true, ..Scrub::default() };
+            assert_eq!(scrub_report(&scrub).headline.text, expected);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Recognises what was typed into a search field.
+
+use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::limits;
+
+/// Pages show this many digits of a digest or a request ID.
+const SHORT_ID: usize = 12;
+
+/// What the text of a search is.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SearchText<'a> {
+    /// A part of a name, or a request ID that a client chose.
+    Word(&'a str),
+    /// A digest, the beginning of one, or a request ID.
+    Digest(&'a str),
+    /// A pull command, or a name with a host, a tag or a digest.
+    Image(ImageReference),
+    /// A name with spaces, or what a client printed.
+    Prose(&'a str),
+}
+
+impl<'a> SearchText<'a> {
+    pub fn parse(text: &'a str) -> Self {
+        let hex = text.strip_prefix("sha256:").or_else(|| text.strip_prefix("sha512:")).unwrap_or(text);
+        let is_long_enough = hex.len() >= SHORT_ID || hex.len() < text.len();
+        if is_long_enough && hex.len() <= 128 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Self::Digest(text);
+        }
+        let has_spaces = text.contains(char::is_whitespace);
+        let lower = text.to_lowercase();
+        let is_error = lower.split_whitespace().any(|word| ["error", "failed"].contains(&word.trim_matches(':')));
+        match text.parse::<ImageReference>() {
+            Ok(image) if image.repository.as_str() != text && !is_error => Self::Image(image),
+            _ if has_spaces || text.len() > limits::REPOSITORY_NAME_MAX => Self::Prose(text),
+            _ => Self::Word(text),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_recognised_by_its_form() {
+        let image = |name: &str| SearchText::Image(name.parse().unwrap());
+        for text in ["", "library/python", "Audit", "ci-4711", "cafe", "python:"] {
+            assert_eq!(SearchText::parse(text), SearchText::Word(text));
+        }
+        for text in ["9a1f4c7e02bd", "sha256:9a1f"] {
+            assert_eq!(SearchText::parse(text), SearchText::Digest(text));
+        }
+        for text in ["audit log", "Error: failed to pull python:3", "manifest unknown (request 00c1f2)"] {
+            assert_eq!(SearchText::parse(text), SearchText::Prose(text));
+        }
+        for (text, name) in [("python:3", "python:3"), ("docker pull python", "python"), ("quay.io/a/b", "quay.io/a/b")]
+        {
+            assert_eq!(SearchText::parse(text), image(name));
+        }
+    }
+}

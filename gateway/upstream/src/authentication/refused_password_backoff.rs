@@ -1,0 +1,307 @@
+//! Delays further sign-ins after an upstream refused its stored credentials, because registries lock accounts after
+//! failed ones.
+//!
+//! ```text
+//!   untried ──► accepted ──► refused for 1 min, 2, 4, 8, then 15 each time
+//!      └──────────────────────►│  after that time one request finds out
+//! ```
+//!
+//! Until credentials have been accepted once, requests with the password run one at a time, both to token endpoints
+//! and, with Basic authentication, to the registry itself. A wrong password then costs two failed sign-ins, however many
+//! pulls need it. After that, four run concurrently, and one more after each that is accepted. So the start of a fleet
+//! is soon fast. After a quiet time it is four again, so that a password change at the registry costs at most six
+//! failed sign-ins, except in the middle of such a start. Changed credentials have another [`SourceId`] and start as
+//! untried. A pause ends early if a sign-in works at any gateway, or if the upstream is saved again.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::StatusCode;
+use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester, Slot};
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::memory::ttl_cache::Timed;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::metrics::UpstreamMetrics;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::label::Label;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::SourceId;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::fleet::SourceStatus;
+use roadstead_proto::time::{Monotonic, Timestamp};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::error::UpstreamFault;
+use crate::requests::deadline::Deadline;
+
+/// Docker Hub locks an account after some ten failed sign-ins.
+const FIRST_PAUSE: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_secs(15 * 60);
+/// Concurrent requests with credentials that were accepted before a quiet time.
+const CONCURRENT_AFTER_QUIET: usize = 4;
+/// Concurrent requests while credentials are accepted again and again.
+const CONCURRENT_MAX: usize = 32;
+/// Time without an accepted request after which the password may have changed.
+const QUIET: Duration = Duration::from_secs(10);
+/// How long a refusal is shown without another sign-in. Those of replaced credentials are never disproved.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The ID in a connection test with other settings than the stored ones. No upstream has it.
+pub const UNSAVED_UPSTREAM: UpstreamId = UpstreamId(0);
+
+/// Reports that an upstream refused its stored credentials.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RefusedCredentials {
+    pub upstream: UpstreamId,
+    pub group: GroupId,
+    pub name: String,
+    /// Its name in logs.
+    pub label: Arc<Label>,
+    pub status: StatusCode,
+}
+
+/// Identifies the stored credentials of an upstream.
+#[derive(Debug, Clone)]
+pub(crate) struct UpstreamAccount {
+    source: SourceId,
+    upstream: UpstreamId,
+    pub(crate) group: GroupId,
+    name: String,
+    label: Arc<Label>,
+    saved_at: Timestamp,
+}
+
+impl UpstreamAccount {
+    pub(crate) fn of(view: &UpstreamView) -> Self {
+        let upstream = &view.upstream;
+
+        Self {
+            source: view.source.clone(),
+            upstream: upstream.id,
+            group: upstream.group,
+            name: upstream.settings.name.clone(),
+            label: Arc::clone(&view.label),
+            saved_at: upstream.updated_at,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct CredentialState {
+    /// When the credentials were last accepted, and for which group.
+    accepted: Option<(Monotonic, GroupId)>,
+    /// The two repositories that last delivered content with them, the latest first.
+    repositories: [Option<RepositoryName>; 2],
+    /// Allowed concurrent requests. Zero until the credentials are accepted.
+    concurrent: usize,
+    /// The last refusal since then. It is valid for the pause.
+    refusal: Option<Timed<RefusedCredentials>>,
+    /// When an upstream with these credentials was last saved.
+    saved_at: Timestamp,
+}
+
+#[derive(Debug)]
+struct SignInAttempts {
+    state: Mutex<CredentialState>,
+    /// Limits the requests with the credentials. The clients take turns.
+    requests: ConcurrencyLimits<Requester>,
+    /// When the last successful check of the password began. Locked during a check.
+    checked_at: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl Default for SignInAttempts {
+    fn default() -> Self {
+        Self { state: Mutex::default(), requests: ConcurrencyLimits::new(1, CONCURRENT_MAX), checked_at: None.into() }
+    }
+}
+
+impl SignInAttempts {
+    fn state(&self) -> MutexGuard<'_, CredentialState> {
+        // Each critical section leaves a consistent value, so a poisoned lock can be used.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn allow(&self, state: &mut CredentialState, concurrent: usize) {
+        state.concurrent = concurrent;
+        self.requests.resize(concurrent.max(1));
+    }
+}
+
+/// See the module documentation.
+pub(crate) struct CredentialGuard {
+    attempts: Cache<SourceId, Arc<SignInAttempts>>,
+    refusals: mpsc::UnboundedSender<RefusedCredentials>,
+    clock: Arc<dyn Clock>,
+    metrics: UpstreamMetrics,
+}
+
+impl CredentialGuard {
+    /// Creates a guard and the channel on which it reports each refusal once.
+    pub(crate) fn new(
+        clock: Arc<dyn Clock>,
+        metrics: UpstreamMetrics,
+    ) -> (Self, mpsc::UnboundedReceiver<RefusedCredentials>) {
+        let (refusals, receiver) = mpsc::unbounded_channel();
+        (Self { attempts: Cache::new(limits::SOURCES_IN_MEMORY), refusals, clock, metrics }, receiver)
+    }
+
+    /// Waits until the credentials may be sent. The caller holds the slot until the response is recorded. Fails while
+    /// the credentials count as refused.
+    pub(crate) async fn password_slot(
+        &self,
+        account: &UpstreamAccount,
+        deadline: &Deadline,
+    ) -> Result<Slot, UpstreamFault> {
+        let attempts = self.attempts.get_or_default(&account.source);
+        {
+            let mut state = attempts.state();
+            if state.saved_at < account.saved_at {
+                state.saved_at = account.saved_at;
+                self.end_pause(&mut state);
+                self.metrics.credentials_refused(account.upstream, false);
+            }
+            let is_quiet = state.accepted.is_some_and(|(at, _)| self.clock.monotonic().since(at) > QUIET);
+            if is_quiet && state.concurrent > CONCURRENT_AFTER_QUIET {
+                attempts.allow(&mut state, CONCURRENT_AFTER_QUIET);
+            }
+        }
+        let slot = deadline.queue(async |requester| attempts.requests.take(&requester.key()).await).await?;
+        let state = attempts.state();
+        let now = self.clock.monotonic();
+        let Some(refusal) = state.refusal.as_ref().filter(|refusal| refusal.is_valid(now)) else { return Ok(slot) };
+        Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(refusal.until().since(now)))
+    }
+
+    /// Finds out whether the password is the cause of a status for one repository. `sign_in` signs in without a
+    /// repository. Concurrent requests share one check, so that a wrong password is sent only once more.
+    pub(super) async fn check_password(
+        &self,
+        account: &UpstreamAccount,
+        sign_in: impl Future<Output = Result<(), UpstreamFault>>,
+    ) -> Result<(), UpstreamFault> {
+        let attempts = self.attempts.get_or_default(&account.source);
+        let answered_at = Instant::now();
+        let mut checked_at = attempts.checked_at.lock().await;
+        let refusal = attempts.state().refusal.clone();
+        let began = Instant::now();
+        let result = match refusal {
+            Some(refusal) if refusal.is_valid(self.clock.monotonic()) => {
+                Err(UpstreamFault::CredentialsRefused(refusal.answer.status))
+            }
+            _ if *checked_at > Some(answered_at) => Ok(()),
+            _ => sign_in.await.inspect(|()| *checked_at = Some(began)),
+        };
+        self.record(account, &result);
+        result
+    }
+
+    /// Notes a repository that has delivered content with the credentials.
+    pub(crate) fn record_repository(&self, account: &UpstreamAccount, repository: &RepositoryName) {
+        let attempts = self.attempts.get_or_default(&account.source);
+        let [latest, before] = &mut attempts.state().repositories;
+        if latest.as_ref() != Some(repository) {
+            *before = latest.replace(repository.clone());
+        }
+    }
+
+    /// Such repositories, to check the password at a registry where only repositories do. Otherwise one invented name would pause
+    /// the account. There are two, because the refused one may be the latest.
+    pub(super) fn known_repositories(&self, account: &UpstreamAccount) -> impl Iterator<Item = RepositoryName> + use<> {
+        let repositories = self.attempts.get(&account.source).map(|attempts| attempts.state().repositories.clone());
+        repositories.into_iter().flatten().flatten()
+    }
+
+    /// Whether requests with the credentials wait for their turn.
+    pub(crate) fn has_queue(&self, source: &SourceId) -> bool {
+        self.attempts.get(source).is_some_and(|attempts| attempts.requests.has_queue())
+    }
+
+    /// Records the outcome of a request with the credentials.
+    pub(crate) fn record<T>(&self, account: &UpstreamAccount, answer: &Result<T, UpstreamFault>) {
+        match answer {
+            Ok(_) => self.record_accepted(account),
+            Err(UpstreamFault::CredentialsRefused(status)) => self.record_refused(account, *status),
+            Err(_) => {}
+        }
+    }
+
+    /// The recent sign-ins of this gateway, for the others.
+    pub(crate) fn report(&self, now: Monotonic) -> impl Iterator<Item = SourceStatus> {
+        self.attempts.iter().filter_map(move |entry| {
+            let (at, group) = entry.1.state().accepted?;
+            let status = SourceStatus { signed_in: Some(now.since(at)), ..SourceStatus::new(group, entry.0.clone()) };
+            status.is_news().then_some(status)
+        })
+    }
+
+    /// The stored credentials whose last sign-in was refused, each with the time and the fault.
+    pub(crate) fn failures(
+        &self,
+        now: Monotonic,
+    ) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, UpstreamFault)> {
+        self.attempts.iter().filter_map(move |entry| {
+            let Timed { answer, at, .. } = entry.1.state().refusal.clone()?;
+            let is_shown = answer.upstream != UNSAVED_UPSTREAM && now.since(at) < REFUSAL_SHOWN_FOR;
+            is_shown.then(|| (answer.group, entry.0.clone(), at, UpstreamFault::CredentialsRefused(answer.status)))
+        })
+    }
+
+    /// Ends a pause that began before the sign-in that a gateway reports.
+    pub(crate) fn apply(&self, status: &SourceStatus, requested_at: Monotonic) {
+        let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
+        let mut state = attempts.state();
+        if state.refusal.as_ref().is_some_and(|refusal| refusal.at < requested_at.before(age)) {
+            self.end_pause(&mut state);
+        }
+    }
+
+    fn end_pause(&self, state: &mut CredentialState) {
+        if let Some(Timed { answer: RefusedCredentials { upstream, label, .. }, .. }) = state.refusal.take() {
+            self.metrics.credentials_refused(upstream, false);
+            info!(upstream = %label, "the stored credentials of the upstream are used again");
+        }
+    }
+
+    pub(crate) fn record_accepted(&self, account: &UpstreamAccount) {
+        let attempts = self.attempts.get_or_default(&account.source);
+        let mut state = attempts.state();
+        let concurrent = (state.concurrent + 1).clamp(CONCURRENT_AFTER_QUIET, CONCURRENT_MAX);
+        attempts.allow(&mut state, concurrent);
+        state.accepted = Some((self.clock.monotonic(), account.group));
+        self.end_pause(&mut state);
+    }
+
+    fn record_refused(&self, account: &UpstreamAccount, status: StatusCode) {
+        let attempts = self.attempts.get_or_default(&account.source);
+        let now = self.clock.monotonic();
+        let mut state = attempts.state();
+        let pause = match &state.refusal {
+            // This sign-in was in progress when another one was refused.
+            Some(refusal) if refusal.is_valid(now) => return,
+            Some(refusal) => (refusal.validity * 2).min(LONGEST_PAUSE),
+            None => FIRST_PAUSE,
+        };
+        let UpstreamAccount { upstream, group, name, label, .. } = account.clone();
+        let refused = RefusedCredentials { upstream, group, name, label, status };
+        // Several upstreams may have these credentials. The gauge names the last one, which `end_pause` resets.
+        if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, validity: pause }) {
+            self.metrics.credentials_refused(earlier.answer.upstream, false);
+        }
+        attempts.allow(&mut state, 0);
+        state.repositories = [None, None];
+        warn!(
+            upstream = %account.label, %status, next_sign_in = ?pause,
+            "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"
+        );
+        self.metrics.credentials_refused(account.upstream, true);
+        // The receiver is dropped during shutdown.
+        let _ = self.refusals.send(refused);
+    }
+}
+
+#[cfg(test)]
+#[path = "refused_password_backoff_tests.rs"]
+mod tests;

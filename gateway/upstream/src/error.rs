@@ -1,0 +1,384 @@
+//! Results of upstream requests other than the content: misses and faults.
+//!
+//! The two are never mixed. After "not here", the upstream lookup asks the next upstream. A fault stops the lookup,
+//! because a lower upstream could serve another image of the same name.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use roadstead_base::http_exchange::ExchangeError;
+use roadstead_base::limits::buffer_memory::BuffersFull;
+use roadstead_base::telemetry::steps;
+use roadstead_proto::error::ErrorCode;
+use roadstead_proto::records::story::{Cause, Step};
+
+/// The upstream responded that it does not have the content, or not for this gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UpstreamMiss {
+    /// 404.
+    NotFound,
+    /// 401 or 403 from the registry, although the token endpoint gave a token (or anonymous access was tried).
+    Denied,
+    /// The token endpoint refused an anonymous pull of this repository.
+    TokenDenied,
+    /// 403 with the code `DENIED`, after a sign-in with the stored credentials. Many registries send this for
+    /// repositories that do not exist, so other upstreams are asked. A cached copy of the image is no longer served.
+    Forbidden,
+}
+
+impl UpstreamMiss {
+    /// Label in metrics and logs.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::NotFound => "not_found",
+            Self::Denied => "denied",
+            Self::TokenDenied => "token_denied",
+            Self::Forbidden => "forbidden",
+        }
+    }
+
+    /// The answer as a step of a pull.
+    pub fn step(self, upstream: &str) -> Step {
+        if self == Self::NotFound { steps::not_here(upstream) } else { steps::no_access(upstream) }
+    }
+}
+
+/// An upstream's explicit refusal of an image, passed on to the client: a policy (412), a legal demand (451), a format
+/// that Roadstead does not serve, or an upstream that leads back to this Roadstead (508). It is a final answer and no outage: no other upstream is asked, and no cached
+/// copy is served.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UpstreamDenial {
+    /// The status for the client.
+    pub status: StatusCode,
+    /// The error code (distribution specification, "Error Codes"), or one of the registry's own.
+    pub code: String,
+    pub message: String,
+}
+
+/// The upstream gave no usable answer. Nothing may be concluded about the image.
+///
+/// `Display` is for clients and maintainers: it names no host and no address, and does not tell a closed port from an open one.
+/// Only [`detail`](Self::detail), for the log and for admins, has the cause.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UpstreamFault {
+    /// The connection failed or broke.
+    #[error("it gives no answer; {SEE_LOG}")]
+    Connection(String),
+    /// The upstream is at an address that is closed to upstreams, or leads to one.
+    #[error("it gives no answer; {SEE_LOG}")]
+    ForbiddenAddress(String),
+    /// No response in time.
+    #[error("it gives no answer; {SEE_LOG}")]
+    Timeout(Duration),
+    /// 429.
+    #[error("responded with 429 Too Many Requests")]
+    RateLimited {
+        /// The wait from `Retry-After`.
+        retry_after: Option<Duration>,
+    },
+    /// 5xx, or an unexpected status.
+    #[error("responded with {status}")]
+    Status {
+        status: StatusCode,
+        /// The wait from `Retry-After`.
+        retry_after: Option<Duration>,
+    },
+    /// The upstream refused its stored credentials.
+    #[error("refused the stored credentials ({0})")]
+    CredentialsRefused(StatusCode),
+    /// The stored credentials cannot be decrypted.
+    #[error("the stored credentials cannot be decrypted; {SEE_LOG}")]
+    CredentialsSealed(String),
+    /// The token realm is on a host that must not get the credentials.
+    #[error("its token endpoint {FOREIGN_REALM}; the gateway's log has the host")]
+    ForeignRealm(String),
+    /// The target of a redirect did not have the content: the link expired, or the target has a defect. The registry
+    /// itself has just confirmed that it has the content.
+    #[error("the redirect target responded with {0}")]
+    RedirectTarget(StatusCode),
+    /// A redirect that the gateway does not follow.
+    #[error("its redirect was not followed; {SEE_LOG}")]
+    Redirect(String),
+    /// The response violates the protocol.
+    #[error("gave an invalid response; {SEE_LOG}")]
+    BadAnswer(String),
+    /// The content does not match its digest or its size.
+    #[error("sent damaged content; {SEE_LOG}")]
+    Damaged(String),
+    /// The response was not read to its end, because the memory for buffers is used up.
+    #[error(transparent)]
+    Full(#[from] BuffersFull),
+    /// No request was sent: it waited too long for its turn in this gateway.
+    #[error("too many requests of this gateway wait for the upstream")]
+    QueueFull,
+    /// The upstream refuses the image and gives a reason.
+    #[error("denied the image: {}: {}", .0.code, .0.message)]
+    Denied(Box<UpstreamDenial>),
+    /// No request was sent: the upstream failed recently, and requests to it are paused.
+    #[error("{}", after_pause(.fault))]
+    Paused {
+        /// The earlier fault.
+        fault: Box<UpstreamFault>,
+        /// The remaining time.
+        retry_in: Duration,
+    },
+}
+
+const SEE_LOG: &str = "the gateway's log has the cause";
+const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; the upstream's setting \
+                             `token_host` (--token-host) allows a host on another domain";
+
+/// A pause after a failed connection has the same text as the fault, so that the two tell nothing about the internal network.
+fn after_pause(fault: &UpstreamFault) -> String {
+    if fault.is_unreachable() {
+        return fault.to_string();
+    }
+    format!("requests are paused after an earlier fault: {fault}")
+}
+
+impl UpstreamFault {
+    pub(super) fn of_status(status: StatusCode, retry_after: Option<Duration>) -> Self {
+        match status {
+            StatusCode::TOO_MANY_REQUESTS => Self::RateLimited { retry_after },
+            _ => Self::Status { status, retry_after },
+        }
+    }
+
+    pub(super) fn paused(self, retry_in: Duration) -> Self {
+        Self::Paused { fault: Box::new(self), retry_in }
+    }
+
+    /// The error code that callers base decisions on.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Paused { fault, .. } => fault.code(),
+            Self::Timeout(_) => ErrorCode::DeadlineExceeded,
+            Self::RateLimited { .. } => ErrorCode::ResourceExhausted,
+            Self::Status { status, .. } if *status == StatusCode::GATEWAY_TIMEOUT => ErrorCode::DeadlineExceeded,
+            Self::Denied(_) => ErrorCode::PermissionDenied,
+            Self::Connection(_)
+            | Self::ForbiddenAddress(_)
+            | Self::Status { .. }
+            | Self::CredentialsRefused(_)
+            | Self::CredentialsSealed(_)
+            | Self::ForeignRealm(_)
+            | Self::RedirectTarget(_)
+            | Self::Redirect(_)
+            | Self::Full(_)
+            | Self::QueueFull
+            | Self::Damaged(_)
+            | Self::BadAnswer(_) => ErrorCode::Unavailable,
+        }
+    }
+
+    /// Whether this gateway is the cause, and not the upstream.
+    pub fn is_own(&self) -> bool {
+        matches!(self, Self::Full(_) | Self::QueueFull)
+    }
+
+    /// Whether no response arrived, so that the cause may be the network of one gateway.
+    pub fn may_be_local(&self) -> bool {
+        match self {
+            Self::Paused { fault, .. } => fault.may_be_local(),
+            other => matches!(other, Self::Connection(_) | Self::Timeout(_)),
+        }
+    }
+
+    /// Whether other requests for the same content would get the same answer. A loop depends on the way that a request came,
+    /// which its client can invent. A pause, and a fault that begins one, have an end of their own.
+    pub fn applies_to_others(&self) -> bool {
+        let is_loop = matches!(self, Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED);
+        let is_pause = matches!(self, Self::Paused { .. } | Self::RateLimited { .. } | Self::CredentialsRefused(_));
+        !self.is_own() && !is_loop && !is_pause
+    }
+
+    /// When the upstream may be asked again.
+    pub fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::RateLimited { retry_after } | Self::Status { retry_after, .. } => *retry_after,
+            Self::Paused { retry_in, .. } => Some(*retry_in),
+            _ => None,
+        }
+    }
+
+    /// The fault with its cause, which may name internal hosts and addresses. Only for the log and for admins.
+    pub fn detail(&self) -> String {
+        match self {
+            Self::Connection(cause) => format!("connection failed: {cause}"),
+            Self::ForbiddenAddress(cause) => cause.clone(),
+            Self::Timeout(waited) => format!("no response within {waited:?}"),
+            Self::CredentialsSealed(cause) => format!("the stored credentials cannot be decrypted: {cause}"),
+            Self::ForeignRealm(host) => format!("the token endpoint at {host} {FOREIGN_REALM}"),
+            Self::Redirect(cause) => format!("redirect not followed: {cause}"),
+            Self::BadAnswer(cause) => format!("invalid response: {cause}"),
+            Self::Damaged(cause) => format!("damaged content: {cause}"),
+            Self::Paused { fault, retry_in } => {
+                format!("requests are paused for {retry_in:?} after an earlier fault: {}", fault.detail())
+            }
+            Self::RateLimited { .. }
+            | Self::Status { .. }
+            | Self::CredentialsRefused(_)
+            | Self::RedirectTarget(_)
+            | Self::Full(_)
+            | Self::QueueFull
+            | Self::Denied(_) => self.to_string(),
+        }
+    }
+
+    /// The fault as a step of a pull. Like `Display`, its text reveals nothing of the internal network.
+    pub fn step(&self, upstream: &str) -> Step {
+        let fault = match self {
+            Self::Paused { fault, .. } => fault,
+            fault => fault,
+        };
+        let (cause, text) = match fault {
+            Self::Connection(_) | Self::ForbiddenAddress(_) => {
+                (Cause::UpstreamUnavailable, "gives no answer".to_owned())
+            }
+            Self::RateLimited { .. } => {
+                (Cause::RateLimit, "accepts no more requests: its rate limit is reached".to_owned())
+            }
+            Self::CredentialsRefused(status) => {
+                (Cause::UpstreamCredentials, format!("refuses the stored credentials ({status})"))
+            }
+            Self::CredentialsSealed(_) | Self::ForeignRealm(_) => {
+                (Cause::UpstreamCredentials, format!("fails: {fault}"))
+            }
+            Self::Denied(denial) => {
+                (Cause::UpstreamRefusal, format!("refuses it: {}: {}", denial.code, denial.message))
+            }
+            Self::Damaged(_) => (Cause::DamagedContent, "sends damaged content".to_owned()),
+            Self::Full(_) | Self::QueueFull => (Cause::Overload, format!("cannot be asked: {fault}")),
+            _ if fault.code() == ErrorCode::DeadlineExceeded => {
+                (Cause::UpstreamTimeout, "does not answer in time".to_owned())
+            }
+            _ => (Cause::UpstreamUnavailable, format!("fails: {fault}")),
+        };
+        let is_paused = matches!(self, Self::Paused { .. }) && !fault.is_unreachable();
+        let pause = if is_paused { " Requests to it are paused." } else { "" };
+        Step::failure(cause, format!("Upstream `{upstream}` {text}.{pause}")).with_detail(self.detail())
+    }
+
+    /// Label for `Cache-Status` and the audit log. A closed address looks like an unknown host, so that clients cannot find out
+    /// which names the internal network has.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::ForbiddenAddress(_) => "connection",
+            Self::Paused { fault, .. } if fault.is_unreachable() => "connection",
+            _ => self.exact_reason(),
+        }
+    }
+
+    fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Connection(_) | Self::ForbiddenAddress(_))
+    }
+
+    /// Label for metrics, and for other gateways.
+    pub fn exact_reason(&self) -> &'static str {
+        match self {
+            Self::Connection(_) => "connection",
+            Self::ForbiddenAddress(_) => "forbidden_address",
+            Self::Timeout(_) => "timeout",
+            Self::RateLimited { .. } => "rate_limited",
+            Self::Status { status, .. } if status.is_server_error() => "server_error",
+            Self::Status { status: StatusCode::UNAUTHORIZED, .. } => "unauthorized",
+            Self::Status { status: StatusCode::FORBIDDEN, .. } => "forbidden",
+            Self::Status { .. } => "status",
+            Self::CredentialsRefused(_) => "credentials_refused",
+            Self::CredentialsSealed(_) => "credentials_sealed",
+            Self::ForeignRealm(_) => "foreign_realm",
+            Self::RedirectTarget(_) => "redirect_target",
+            Self::Redirect(_) => "redirect",
+            Self::BadAnswer(_) => "bad_answer",
+            Self::Damaged(_) => "damaged",
+            Self::Full(_) => "no_memory",
+            Self::QueueFull => "queue_full",
+            Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED => "loop",
+            Self::Denied(_) => "refused",
+            Self::Paused { fault, .. } => match **fault {
+                Self::CredentialsRefused(_) => "breaker_credentials_refused",
+                Self::RateLimited { .. } => "breaker_rate_limited",
+                Self::Timeout(_) => "breaker_timeout",
+                Self::Connection(_) => "breaker_connection",
+                _ => "breaker_server_error",
+            },
+        }
+    }
+}
+
+/// The answer of an upstream that did not fail.
+#[derive(Debug, Clone)]
+pub enum UpstreamAnswer<T> {
+    Here(T),
+    /// The upstream does not have the content, or not for this gateway.
+    NotHere(UpstreamMiss),
+}
+
+impl<T> UpstreamAnswer<T> {
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> UpstreamAnswer<U> {
+        match self {
+            Self::Here(content) => UpstreamAnswer::Here(convert(content)),
+            Self::NotHere(miss) => UpstreamAnswer::NotHere(miss),
+        }
+    }
+}
+
+pub fn transport_fault(error: ExchangeError) -> UpstreamFault {
+    match error {
+        ExchangeError::Connection(reason) => UpstreamFault::Connection(reason),
+        ExchangeError::Forbidden(reason) => UpstreamFault::ForbiddenAddress(reason.to_string()),
+        ExchangeError::Timeout(timeout) => UpstreamFault::Timeout(timeout),
+    }
+}
+
+/// The beginning of the message of [`Unresolved`].
+pub(super) const UNRESOLVED: &str = "the host name does not resolve";
+
+/// Whether nothing was sent because the host name is unknown or resolves to a closed address. Responses to users must
+/// not distinguish the two, because that would reveal which names the internal network has.
+pub fn is_unresolvable_or_forbidden(fault: &UpstreamFault) -> bool {
+    match fault {
+        UpstreamFault::ForbiddenAddress(_) => true,
+        // All other code treats this like any failed connection.
+        UpstreamFault::Connection(reason) => reason.starts_with(UNRESOLVED),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_detail_names_addresses_and_hosts() {
+        let cause = || "10.0.0.1 of registry.internal".to_owned();
+        for fault in [
+            UpstreamFault::Connection(cause()),
+            UpstreamFault::ForbiddenAddress(cause()),
+            UpstreamFault::CredentialsSealed(cause()),
+            UpstreamFault::ForeignRealm(cause()),
+            UpstreamFault::Redirect(cause()),
+            UpstreamFault::BadAnswer(cause()),
+            UpstreamFault::Damaged(cause()),
+        ] {
+            let paused = UpstreamFault::Paused { fault: Box::new(fault.clone()), retry_in: Duration::from_secs(1) };
+            for fault in [fault, paused] {
+                assert!(fault.detail().contains(&cause()), "{}", fault.detail());
+                assert!(!fault.to_string().contains("internal") && !fault.to_string().contains("10.0"), "{fault}");
+                assert!(!fault.step("a").text.contains("internal"), "{:?}", fault.step("a"));
+            }
+        }
+    }
+
+    #[test]
+    fn a_closed_port_looks_like_an_open_one_and_like_an_unknown_host() {
+        let closed = UpstreamFault::Connection("connection refused".to_owned());
+        let silent = UpstreamFault::Timeout(Duration::from_secs(1));
+        let forbidden = UpstreamFault::ForbiddenAddress("10.0.0.1 is closed to upstreams".to_owned());
+        assert_eq!((closed.to_string(), closed.to_string()), (silent.to_string(), forbidden.to_string()));
+        assert_eq!(closed.reason(), forbidden.reason());
+        let paused = UpstreamFault::Paused { fault: Box::new(closed), retry_in: Duration::from_secs(1) };
+        assert_eq!((paused.to_string(), paused.reason()), (forbidden.to_string(), forbidden.reason()));
+        assert_eq!(paused.step("a").text, forbidden.step("a").text);
+    }
+}

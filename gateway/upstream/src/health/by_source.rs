@@ -1,0 +1,363 @@
+//! The rate budget and the circuit breakers of each source.
+//!
+//! A source is a registry together with the identity that the gateway uses there, because registries count by identity.
+//! Each group has its own state for a source: many registries count by repository or project, and a limit that one
+//! group reached must not stop another. Each source has two breakers, one for blobs and one for everything else. A
+//! broken blob store behind redirects then blocks no manifests, and a limit on manifests blocks no downloads. If the
+//! registry itself is down, each breaker detects it separately.
+//!
+//! Once a second, gateways exchange what sources reported (`CircuitBreakers::report`, `CircuitBreakers::apply`). A
+//! received report has the same effect as a response to this gateway, with two differences. It is not passed on,
+//! because reports would circulate and never expire. It is ignored if the source counts the two gateways separately, by
+//! address.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::{HeaderMap, StatusCode};
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::metrics::UpstreamMetrics;
+use roadstead_proto::configuration::label::Label;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::SourceId;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::fleet::{RetryAfter, SourceStatus};
+use roadstead_proto::time::Monotonic;
+use tracing::{info, warn};
+
+use super::circuit_breaker::{Admission, CircuitBreaker, RequestResult, counts_as_failure};
+use super::last_failure::LastFailure;
+use super::rate_budget::RateLimitStatus;
+use crate::error::{UpstreamAnswer, UpstreamFault};
+
+/// Most sources in one report to the other gateways: about 100 KiB a second.
+pub(crate) const REPORTED_SOURCES_MAX: usize = 1000;
+
+/// The kind of content that a request is for; each kind has its own breaker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Circuit {
+    Blobs,
+    /// Manifests, tags, referrers, and the tokens for them.
+    Manifests,
+}
+
+impl Circuit {
+    /// Label in metrics and logs.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Blobs => "blobs",
+            Self::Manifests => "manifests",
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct SourceHealth {
+    budget: Option<RateLimitStatus>,
+    /// Whether `budget` comes from a response to this gateway.
+    is_local: bool,
+    /// The identity that the source counts this gateway under, from its last response.
+    identity: Option<String>,
+    /// The upstreams with this source, for the gauges. They are few, because they share one address and account.
+    upstreams: Vec<UpstreamId>,
+    /// When a connection test of this gateway last worked, or a response closed one of its breakers.
+    recovered_at: Option<Monotonic>,
+    blobs: CircuitBreaker,
+    manifests: CircuitBreaker,
+    last_failure: LastFailure,
+}
+
+impl SourceHealth {
+    fn apply_recovery(&mut self, at: Monotonic) {
+        self.blobs.apply_recovery(at);
+        self.manifests.apply_recovery(at);
+        self.last_failure.apply_recovery(at);
+    }
+
+    fn breaker(&mut self, circuit: Circuit) -> &mut CircuitBreaker {
+        match circuit {
+            Circuit::Blobs => &mut self.blobs,
+            Circuit::Manifests => &mut self.manifests,
+        }
+    }
+}
+
+type SharedHealth = Arc<Mutex<SourceHealth>>;
+
+fn key(view: &UpstreamView) -> (GroupId, SourceId) {
+    (view.pulling_group(), view.source.clone())
+}
+
+fn lock(shared: &SharedHealth) -> MutexGuard<'_, SourceHealth> {
+    // Each critical section leaves a consistent value, so a poisoned lock can be used.
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// See the module documentation.
+pub(crate) struct CircuitBreakers {
+    sources: Cache<(GroupId, SourceId), SharedHealth>,
+    /// How much longer this gateway waits than one from which an upstream requested a wait.
+    stagger: Duration,
+    metrics: UpstreamMetrics,
+}
+
+/// An admitted request. It counts as abandoned if it is dropped without [`RequestGuard::finish`].
+pub(crate) struct RequestGuard {
+    health: SharedHealth,
+    circuit: Circuit,
+    admission: Option<Admission>,
+    upstream: UpstreamId,
+    label: Arc<Label>,
+    metrics: UpstreamMetrics,
+}
+
+impl CircuitBreakers {
+    pub(crate) fn new(stagger: Duration, metrics: UpstreamMetrics) -> Self {
+        Self { sources: Cache::new(limits::SOURCES_IN_MEMORY), stagger, metrics }
+    }
+
+    /// Admits a request, unless the circuit breaker refuses it.
+    pub(crate) fn admit(
+        &self,
+        view: &UpstreamView,
+        circuit: Circuit,
+        subject: u64,
+        is_resume: bool,
+        now: Monotonic,
+    ) -> Result<RequestGuard, UpstreamFault> {
+        let health = self.sources.get_or_default(&key(view));
+        let admission = {
+            let mut locked = lock(&health);
+            if !locked.upstreams.contains(&view.upstream.id) {
+                locked.upstreams.push(view.upstream.id);
+            }
+            let breaker = locked.breaker(circuit);
+            let before = breaker.level();
+            let admission = breaker.admit(subject, is_resume, now);
+            if breaker.level() != before {
+                self.metrics.breaker(view.upstream.id, circuit.label(), breaker.level());
+            }
+            admission
+        };
+        let admission = admission.inspect_err(|fault| {
+            self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+        })?;
+        Ok(RequestGuard {
+            health,
+            circuit,
+            admission: Some(admission),
+            upstream: view.upstream.id,
+            label: Arc::clone(&view.label),
+            metrics: self.metrics.clone(),
+        })
+    }
+
+    /// Whether the circuit breaker is closed.
+    pub(crate) fn is_closed(&self, view: &UpstreamView, circuit: Circuit) -> bool {
+        self.sources.get(&key(view)).is_none_or(|health| lock(&health).breaker(circuit).level() == 0)
+    }
+
+    /// The fault with which a request would be refused now. The call does not count as a request.
+    pub(crate) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> Option<UpstreamFault> {
+        let health = self.sources.get(&key(view))?;
+        lock(&health).breaker(circuit).refusal(now)
+    }
+
+    /// Records the rate budget that a response reports.
+    pub(crate) fn record_rate_budget(&self, view: &UpstreamView, headers: &HeaderMap, now: Monotonic) {
+        let Some(reading) = RateLimitStatus::from_headers(headers, now) else { return };
+        self.metrics.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
+        let health = self.sources.get_or_default(&key(view));
+        let mut locked = lock(&health);
+        if reading.answer.remaining == 0 && locked.budget.as_ref().is_none_or(|before| before.answer.remaining > 0) {
+            warn!(
+                upstream = %view.label, limit = ?reading.answer.limit, window = ?reading.validity,
+                counted_as = reading.answer.identity.as_deref().unwrap_or_default(),
+                "the rate budget of an upstream is used up: cached tags stay valid until its window ends"
+            );
+        }
+        locked.identity.clone_from(&reading.answer.identity);
+        if locked.budget.as_ref().is_none_or(|before| reading.supersedes(before)) {
+            locked.budget = Some(reading);
+            locked.is_local = true;
+        }
+    }
+
+    /// Records that a connection test worked.
+    pub(crate) fn record_recovery(&self, view: &UpstreamView, now: Monotonic) {
+        let health = self.sources.get_or_default(&key(view));
+        let mut locked = lock(&health);
+        locked.recovered_at = Some(now);
+        locked.apply_recovery(now);
+    }
+
+    /// Records that a connection test failed.
+    pub(crate) fn record_failed_test(&self, view: &UpstreamView, fault: &UpstreamFault, now: Monotonic) {
+        lock(&self.sources.get_or_default(&key(view))).last_failure.record(
+            Circuit::Manifests.label(),
+            Some(fault),
+            now,
+        );
+    }
+
+    /// The sources whose last request failed, each with the time and the fault.
+    pub(crate) fn failures(
+        &self,
+        now: Monotonic,
+    ) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, UpstreamFault)> {
+        self.sources.iter().filter_map(move |entry| {
+            let ((group, source), health) = &*entry;
+            let locked = lock(health);
+            let is_paused = locked.blobs.refusal(now).is_some() || locked.manifests.refusal(now).is_some();
+            let failure = locked.last_failure.latest().filter(|failure| is_paused || failure.is_valid(now))?;
+            Some((*group, source.clone(), failure.at, failure.answer.clone()))
+        })
+    }
+
+    /// The valid rate budgets and waits that sources reported to this gateway, for the other gateways.
+    pub(crate) fn report(&self, now: Monotonic) -> Vec<SourceStatus> {
+        let statuses = self.sources.iter().map(|entry| {
+            let ((group, source), health) = &*entry;
+            let locked = lock(health);
+            let wait = |breaker: &CircuitBreaker| {
+                breaker.requested_wait(now).map(|(left, status)| RetryAfter { left, status: status.as_u16() })
+            };
+            SourceStatus {
+                counted: locked.identity.clone(),
+                rate: locked.budget.as_ref().filter(|_| locked.is_local).and_then(|reading| reading.to_reading(now)),
+                blobs: wait(&locked.blobs),
+                manifests: wait(&locked.manifests),
+                recovered: locked.recovered_at.map(|at| now.since(at)),
+                ..SourceStatus::new(*group, source.clone())
+            }
+        });
+        statuses.filter(SourceStatus::is_news).take(REPORTED_SOURCES_MAX).collect()
+    }
+
+    /// Applies the reports of other gateways. `requested_at` is when they were requested. Ages and waits are counted
+    /// from then, so that no report looks newer than it is, and a report of this gateway that comes back changes
+    /// nothing.
+    pub(crate) fn apply(&self, statuses: &[SourceStatus], requested_at: Monotonic, now: Monotonic) {
+        for status in statuses {
+            let reading = status.rate.as_ref();
+            let reading =
+                reading.and_then(|rate| RateLimitStatus::from_reading(rate, status.counted.clone(), requested_at));
+            let health = self.sources.get_or_default(&(status.group, status.source.clone()));
+            let mut locked = lock(&health);
+            if let Some(age) = status.recovered {
+                locked.apply_recovery(requested_at.before(age));
+            }
+            if locked.identity.is_some() && status.counted.is_some() && locked.identity != status.counted {
+                continue;
+            }
+            if let Some(reading) = reading
+                && locked.budget.as_ref().is_none_or(|current| reading.supersedes(current))
+            {
+                for upstream in &locked.upstreams {
+                    self.metrics.rate_budget(*upstream, reading.answer.limit, reading.answer.remaining);
+                }
+                locked.budget = Some(reading);
+                locked.is_local = false;
+            }
+            for (circuit, wait) in [(Circuit::Blobs, status.blobs), (Circuit::Manifests, status.manifests)] {
+                if let Some(wait) = wait {
+                    self.apply_wait(&mut locked, &status.source, circuit, wait, requested_at, now);
+                }
+            }
+        }
+    }
+
+    fn apply_wait(
+        &self,
+        health: &mut SourceHealth,
+        source: &SourceId,
+        circuit: Circuit,
+        wait: RetryAfter,
+        requested_at: Monotonic,
+        now: Monotonic,
+    ) {
+        let status = StatusCode::from_u16(wait.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
+        let until = requested_at.after(wait.left.min(limits::BREAKER_RETRY_AFTER_MAX));
+        let breaker = health.breaker(circuit);
+        let before = breaker.level();
+        breaker.apply_report(until, status, self.stagger, now);
+        let after = breaker.level();
+        if before == after {
+            return;
+        }
+        info!(at = source.base.as_str(), circuit = circuit.label(), %status, "the upstream requested a pause from another gateway: this gateway pauses its requests too");
+        for upstream in &health.upstreams {
+            self.metrics.breaker(*upstream, circuit.label(), after);
+        }
+    }
+
+    /// The last rate budget that the upstream has reported.
+    pub(crate) fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
+        let health = self.sources.get(&key(view))?;
+        lock(&health).budget.clone()
+    }
+
+    /// The validity of a tag that was confirmed at `checked_at`, stretched as the budget shrinks.
+    pub(crate) fn stretched(
+        &self,
+        view: &UpstreamView,
+        validity: Duration,
+        checked_at: Monotonic,
+        now: Monotonic,
+    ) -> Duration {
+        self.rate_budget(view).map_or(validity, |reading| reading.stretched(validity, checked_at, now))
+    }
+}
+
+impl RequestGuard {
+    /// Records how the request ended.
+    pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>, UpstreamFault>, now: Monotonic) {
+        lock(&self.health).last_failure.record(self.circuit.label(), answer.as_ref().err(), now);
+        let result = match answer {
+            Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
+            _ => RequestResult::Answered,
+        };
+        self.end(result, now);
+    }
+
+    fn end(&mut self, result: RequestResult, now: Monotonic) {
+        let Some(admission) = self.admission.take() else { return };
+        let upstream = &self.label;
+        let circuit = self.circuit.label();
+        let (before, after) = {
+            let mut locked = lock(&self.health);
+            let breaker = locked.breaker(self.circuit);
+            let before = breaker.level();
+            breaker.record(admission, result.clone(), now);
+            let after = breaker.level();
+            if before != 0 && after == 0 {
+                locked.recovered_at = Some(now);
+            }
+            (before, after)
+        };
+        if before == after {
+            return;
+        }
+        self.metrics.breaker(self.upstream, circuit, after);
+        match result {
+            RequestResult::Fault(fault) => {
+                let fault = fault.detail();
+                warn!(%upstream, circuit, fault, "circuit breaker opened: requests to the upstream are paused");
+            }
+            RequestResult::Answered => info!(%upstream, circuit, "circuit breaker closed: the upstream responds again"),
+            RequestResult::Abandoned => info!(%upstream, circuit, "the probe was abandoned: the next request probes"),
+        }
+    }
+}
+
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        // The time is used for faults only.
+        self.end(RequestResult::Abandoned, Monotonic(0));
+    }
+}
+
+#[cfg(test)]
+#[path = "by_source_tests.rs"]
+mod tests;

@@ -1,0 +1,15 @@
+//! The client for upstream registries. Each request ends as "here", "not here" or a fault, and these are different types in all layers,
+//! so that a failing upstream never causes a 404.
+//!
+//! The client follows redirects and answers challenges itself, so that credentials go only to their own origin.
+
+pub mod authentication;
+mod client;
+pub mod error;
+pub mod health;
+pub mod requests;
+pub mod transport;
+
+pub use client::UpstreamClient;
+pub use transport::replaceable_exchange::ReplaceableExchange;
+pub use transport::reqwest_exchange::ReqwestExchange;

@@ -1,0 +1,194 @@
+//! Requests for blobs of an upstream.
+//!
+//! A probe asks whether a repository has a blob that is already stored. A redirect proves nothing, because registries redirect for
+//! any digest. The proof is a 200 response from the registry itself, or one byte from the target of its redirect, with the right size
+//! if that is known yet. A probe only saves work: without the proof, the blob is downloaded again.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::{HeaderValue, Method, StatusCode};
+use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::oci::manifest;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::image::name::RepositoryName;
+
+use super::headers::{content_length, header};
+use super::send::{Purpose, UpstreamRequest};
+use crate::client::UpstreamClient;
+use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::requests::deadline::Deadline;
+
+/// Blobs up to this size may be manifests: most registries serve those under both endpoints.
+pub const POSSIBLE_MANIFEST_MAX_BYTES: u64 = 64 * 1024;
+/// How long to wait for the bytes of such a blob.
+const MANIFEST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The body of a blob while it arrives.
+pub struct BlobBody {
+    /// Offset of the first byte: the requested one, or 0 if the upstream ignores ranges.
+    pub offset: u64,
+    /// Size of the whole blob, if the upstream sends it.
+    pub size: Option<u64>,
+    /// The bytes from `offset` on.
+    pub body: BoxStream<'static, Result<Bytes, ExchangeError>>,
+    /// Whether the upstream sends the bytes. Otherwise they are copied from another region.
+    pub is_from_upstream: bool,
+}
+
+/// Fetches a blob from `offset` on.
+pub async fn get(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    digest: &Digest,
+    offset: u64,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
+    let mut request = UpstreamRequest::get("blob_get", repository, format!("blobs/{digest}"), deadline);
+    if offset > 0 {
+        let range = HeaderValue::from_str(&format!("bytes={offset}-"))
+            .map_err(|_| UpstreamFault::BadAnswer("the Range header cannot be built".to_owned()))?;
+        request.headers.insert(RANGE, range);
+    }
+    let response = match request.send(client, view).await? {
+        UpstreamAnswer::Here(response) => response,
+        UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+    };
+    let media_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse::<MediaType>().ok());
+    // Some registries serve manifests under both endpoints.
+    if media_type.is_some_and(|media_type| media_type.is_manifest()) {
+        return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+    }
+    let length = content_length(&response.headers);
+    match response.status {
+        StatusCode::OK => {
+            let body = if length.is_some_and(|length| length <= POSSIBLE_MANIFEST_MAX_BYTES) {
+                match without_manifest(response.body).await {
+                    Some(body) => body,
+                    None => return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)),
+                }
+            } else {
+                response.body
+            };
+            Ok(UpstreamAnswer::Here(BlobBody { offset: 0, size: length, body, is_from_upstream: true }))
+        }
+        StatusCode::PARTIAL_CONTENT if offset > 0 => {
+            let range = header(&response.headers, &CONTENT_RANGE).and_then(parse_content_range);
+            let (first, size) =
+                range.ok_or_else(|| UpstreamFault::BadAnswer("status 206 without a Content-Range".to_owned()))?;
+            if first != offset {
+                return Err(UpstreamFault::BadAnswer(format!("status 206 from byte {first}, expected byte {offset}")));
+            }
+            let size = size.or(length.and_then(|length| offset.checked_add(length)));
+            Ok(UpstreamAnswer::Here(BlobBody { offset, size, body: response.body, is_from_upstream: true }))
+        }
+        // The blob ends at `offset`: an earlier body without a length broke off after its last byte.
+        StatusCode::RANGE_NOT_SATISFIABLE
+            if offset > 0 && header(&response.headers, &CONTENT_RANGE).and_then(whole_size) == Some(offset) =>
+        {
+            Ok(UpstreamAnswer::Here(BlobBody {
+                offset,
+                size: Some(offset),
+                body: futures::stream::empty().boxed(),
+                is_from_upstream: true,
+            }))
+        }
+        status => Err(UpstreamFault::Status { status, retry_after: None }),
+    }
+}
+
+/// Asks whether the repository has a blob, without downloading it: by HEAD, else by a GET of one byte. `Here` has the size, or
+/// `None` if that remains open or is not the `expected` one. Only a download decides then.
+///
+/// A redirect alone shows nothing: registries also redirect names that they do not know, and authentication proxies redirect every
+/// request to a login page.
+pub async fn probe(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    digest: &Digest,
+    expected: Option<u64>,
+    deadline: &Deadline,
+) -> UpstreamAnswer<Option<u64>> {
+    let is_expected = |size: &u64| expected.is_none_or(|expected| expected == *size);
+    let half = deadline.half();
+    let mut head = UpstreamRequest::get("blob_head", repository, format!("blobs/{digest}"), &half);
+    head.method = Method::HEAD;
+    head.purpose = Purpose::Probe;
+    // Some servers state the length of the empty response.
+    if let Ok(UpstreamAnswer::Here(response)) = head.send(client, view).await
+        && response.status == StatusCode::OK
+        && let Some(size @ 1..) = content_length(&response.headers).filter(is_expected)
+    {
+        return UpstreamAnswer::Here(Some(size));
+    }
+    let half = deadline.half();
+    let mut first_byte = UpstreamRequest::get("blob_probe", repository, format!("blobs/{digest}"), &half);
+    first_byte.purpose = Purpose::Probe;
+    first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+    let size = |response: HttpResponse| match response.status {
+        // A server that ignores the range may be sending anything. Only the expected size shows that it is the blob.
+        StatusCode::OK => expected.and(content_length(&response.headers)),
+        _ => header(&response.headers, &CONTENT_RANGE).and_then(whole_size),
+    };
+    match first_byte.send(client, view).await {
+        Ok(UpstreamAnswer::Here(response)) => UpstreamAnswer::Here(size(response).filter(is_expected)),
+        Ok(UpstreamAnswer::NotHere(miss @ UpstreamMiss::NotFound)) => UpstreamAnswer::NotHere(miss),
+        Ok(UpstreamAnswer::NotHere(_)) | Err(_) => UpstreamAnswer::Here(None),
+    }
+}
+
+/// Returns the body unless it is a manifest. The body is buffered for this check. If it is too slow or breaks off, it
+/// is returned unchecked.
+async fn without_manifest(
+    body: BoxStream<'static, Result<Bytes, ExchangeError>>,
+) -> Option<BoxStream<'static, Result<Bytes, ExchangeError>>> {
+    let mut chunks = Vec::new();
+    let mut buffered = Vec::new();
+    let deadline = Deadline::after(MANIFEST_CHECK_TIMEOUT);
+    // Fused, because the returned stream polls the body again even after its end.
+    let mut body = body.fuse();
+    while let Ok(Some(chunk)) = tokio::time::timeout(deadline.remaining(), body.next()).await {
+        match &chunk {
+            Ok(bytes) => buffered.extend_from_slice(bytes),
+            Err(_) => buffered.clear(),
+        }
+        let is_done = chunk.is_err() || buffered.len() as u64 > POSSIBLE_MANIFEST_MAX_BYTES;
+        chunks.push(chunk);
+        if is_done {
+            break;
+        }
+    }
+    (!manifest::is_manifest(&buffered)).then(|| futures::stream::iter(chunks).chain(body).boxed())
+}
+
+/// `bytes <first>-<last>/<size or *>`.
+fn parse_content_range(text: &str) -> Option<(u64, Option<u64>)> {
+    let (range, size) = text.strip_prefix("bytes ")?.split_once('/')?;
+    let (first, last) = range.split_once('-')?;
+    let first = number(first)?;
+    let last = number(last)?;
+    let size = if size == "*" { None } else { Some(number(size)?) };
+    // The range has to lie within the whole.
+    (first <= last && size.is_none_or(|size| last < size)).then_some((first, size))
+}
+
+/// Accepts digits only. Rust's parser also accepts a sign.
+fn number(text: &str) -> Option<u64> {
+    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
+}
+
+/// The complete size in a `Content-Range`, also in that of an unsatisfied range (`bytes */0`).
+fn whole_size(text: &str) -> Option<u64> {
+    number(text.strip_prefix("bytes ")?.split_once('/')?.1)
+}
+
+#[cfg(test)]
+#[path = "blob_requests_tests.rs"]
+mod tests;

@@ -1,0 +1,78 @@
+//! Connection test: checks whether the gateway can sign in to an upstream with an address and a password that a user
+//! has just entered.
+//!
+//! The test works like `docker login`. It requests `/v2/`, and answers the challenge: at the token endpoint, or by requesting
+//! `/v2/` with the password. It requests no image, so that a missing one is not mistaken for a wrong password. It uses neither the
+//! token cache nor the circuit breakers, because only the upstream's current answer counts.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use roadstead_base::limits::concurrency::{Requester, Requesters};
+use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_proto::configuration::registry::GroupId;
+
+use crate::authentication::refused_password_backoff::{UNSAVED_UPSTREAM, UpstreamAccount};
+use crate::authentication::sign_in::ping;
+use crate::client::UpstreamClient;
+use crate::error::{UpstreamAnswer, UpstreamFault};
+use crate::health::by_source::Circuit;
+use crate::requests::deadline::Deadline;
+
+/// Time limit of a connection test. A user waits for it, and proxies in front of the gateway give up later than this.
+const CONNECTION_TEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The deadline of a connection test for a group that starts now.
+pub fn deadline(client: &UpstreamClient, group: GroupId) -> Deadline {
+    let requesters = Requesters::new(Requester::background(group));
+    Deadline::of(&requesters, CONNECTION_TEST_TIMEOUT.min(client.tokens.timeout))
+}
+
+/// Tests the connection to an upstream. A success ends the pauses that it disproves, at all gateways. A failure with
+/// the stored settings is recorded like that of a pull.
+///
+/// # Errors
+/// The fault that ended the test.
+pub async fn run(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadline) -> Result<(), UpstreamFault> {
+    let result = tokio::time::timeout(deadline.remaining(), sign_in_once(client, view, deadline)).await;
+    let result = result.unwrap_or_else(|_| Err(deadline.over()));
+    if let Err(fault) = &result {
+        if view.upstream.id != UNSAVED_UPSTREAM {
+            client.guard.record(&UpstreamAccount::of(view), &result);
+            client.breakers.record_failed_test(view, fault, client.clock.monotonic());
+        }
+        return result;
+    }
+    client.guard.record_accepted(&UpstreamAccount::of(view));
+    client.breakers.record_recovery(view, client.clock.monotonic());
+    Ok(())
+}
+
+/// Requests `/v2/` without credentials, for the `Date` of the response. An upstream that has asked for a pause gets no request.
+pub async fn ask_for_time(client: &UpstreamClient, view: &UpstreamView) {
+    if !client.is_paused(view, Circuit::Manifests) {
+        let deadline = deadline(client, view.upstream.group);
+        drop(tokio::time::timeout(deadline.remaining(), ping(client, view, None, &deadline)).await);
+    }
+}
+
+async fn sign_in_once(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadline) -> Result<(), UpstreamFault> {
+    if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
+        return Err(UpstreamFault::CredentialsSealed(reason.clone()));
+    }
+    let Some(challenge) = ping(client, view, None, deadline).await? else { return Ok(()) };
+    let refused = Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None));
+    // The upstream's credentials are not for the target of a redirect.
+    if !challenge.is_own {
+        return refused;
+    }
+    match client.tokens.answer(view, &challenge, "", None, deadline).await? {
+        // A token need not be valid for `/v2/`, so only a password is checked there.
+        UpstreamAnswer::Here(sent)
+            if sent.is_password() && ping(client, view, Some(&sent), deadline).await?.is_some() =>
+        {
+            refused
+        }
+        _ => Ok(()),
+    }
+}

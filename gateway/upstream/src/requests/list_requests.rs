@@ -1,0 +1,257 @@
+//! Lists of an upstream: the tags of a repository, and the referrers of a manifest.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::fmt;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{HeaderValue, StatusCode};
+use roadstead_base::http_exchange::HttpResponse;
+use roadstead_base::limits::buffer_memory::Buffer;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::media_type::OCI_INDEX;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::offload::offload;
+use serde::de::{IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::classify_response::web_page;
+use super::manifest_requests::{self, FetchedManifest};
+use super::response_body::read_body;
+use super::send::{Purpose, UpstreamRequest};
+use super::{link_header, referrers_index};
+use crate::client::UpstreamClient;
+use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::requests::deadline::Deadline;
+
+/// Tags requested per page. Docker Hub and Quay return at most 100, others any number.
+const TAGS_PAGE: usize = 1000;
+/// Most tags of one repository. The largest public ones have tens of thousands. A tag takes about 50 bytes of memory.
+const TAGS_MAX: usize = 200_000;
+/// Most pages of a list: 20,000 tags if a registry returns 100 per page.
+const LISTING_PAGES_MAX: usize = 200;
+/// Largest list, all pages together. 100,000 tags of 40 characters are 4 MiB.
+const LISTING_MAX_BYTES: u64 = 8 * 1024 * 1024;
+
+#[derive(Deserialize)]
+struct TagPage {
+    name: Option<IgnoredAny>,
+    // Some registries send `null` for a repository without tags.
+    #[serde(default)]
+    tags: Option<PageTags>,
+}
+
+/// The tags of one page. Invalid tags are only counted, because 8 MiB can hold millions of empty strings.
+#[derive(Default)]
+struct PageTags {
+    tags: Vec<Tag>,
+    /// Including the invalid ones.
+    count: usize,
+}
+
+impl<'de> Deserialize<'de> for PageTags {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct List;
+        impl<'de> Visitor<'de> for List {
+            type Value = PageTags;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a list of tags")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<PageTags, A::Error> {
+                let mut page = PageTags::default();
+                while let Some(Text(tag)) = list.next_element()? {
+                    page.count += 1;
+                    if page.count <= TAGS_MAX
+                        && let Ok(tag) = tag.parse()
+                    {
+                        page.tags.push(tag);
+                    }
+                }
+                Ok(page)
+            }
+        }
+        deserializer.deserialize_seq(List)
+    }
+}
+
+/// Borrowed from the body unless it contains escapes, because a list may have hundreds of thousands of tags.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// Parses one page. `earlier_tags` is the number of tags on earlier pages.
+fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>, UpstreamFault> {
+    let page = serde_json::from_slice::<TagPage>(body).ok();
+    let page = page.filter(|page| page.name.is_some() || page.tags.is_some()).ok_or_else(|| {
+        UpstreamFault::BadAnswer("the list of tags is not valid JSON of the distribution API".to_owned())
+    })?;
+    let page = page.tags.unwrap_or_default();
+    if earlier_tags + page.count > TAGS_MAX {
+        return Err(UpstreamFault::BadAnswer(format!("the list has more than {} tags", TAGS_MAX)));
+    }
+    Ok(page.tags)
+}
+
+/// The queries of the pages that were requested, to detect a loop.
+#[derive(Default)]
+struct VisitedPages(HashSet<String>);
+
+impl VisitedPages {
+    /// Records the query of the next page.
+    fn visit(&mut self, next: String) -> Result<String, UpstreamFault> {
+        if !self.0.insert(next.clone()) {
+            return Err(bad_link("it leads back to an earlier page"));
+        }
+        if self.0.len() >= LISTING_PAGES_MAX {
+            return Err(UpstreamFault::BadAnswer(format!("the list has more than {} pages", LISTING_PAGES_MAX)));
+        }
+        Ok(next)
+    }
+}
+
+/// All tags of a repository, in the upstream's order, without invalid ones.
+pub async fn tags(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<Vec<Tag>>, UpstreamFault> {
+    let mut tags = Vec::new();
+    let mut total_bytes = 0;
+    let mut visited = VisitedPages::default();
+    let mut query = Some(visited.visit(format!("n={}", TAGS_PAGE))?);
+    loop {
+        let mut request = UpstreamRequest::get("tags_list", repository, "tags/list".to_owned(), deadline);
+        request.purpose = Purpose::Optional;
+        request.query = query.take();
+        let has_page_size = total_bytes == 0 && request.query.is_some();
+        let response = match request.send(client, view).await {
+            // The registry allows only smaller pages, and chooses their size itself.
+            Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. }) if has_page_size => continue,
+            Ok(UpstreamAnswer::Here(response)) => response,
+            Ok(UpstreamAnswer::NotHere(_)) if total_bytes > 0 => return Err(bad_link("its page is missing")),
+            Ok(UpstreamAnswer::NotHere(not_here)) => return Ok(UpstreamAnswer::NotHere(not_here)),
+            Err(fault) => return Err(fault),
+        };
+        let next = link_header::next(&response.headers).map_err(bad_link)?;
+        let body = page(response, client.buffer(view), &mut total_bytes, deadline).await?;
+        tags.extend(read_tags(&body, tags.len())?);
+        match next {
+            None => return Ok(UpstreamAnswer::Here(tags)),
+            Some(next) => query = Some(visited.visit(next)?),
+        }
+    }
+}
+
+/// The referrers of a manifest as one image index: by the referrers API, else by the fallback tag. "Not here" if there are none.
+///
+/// A firewall's 403 or a web page may stand for a missing API. If the upstream `has_listed` referrers before, it withdraws nothing.
+pub async fn referrers(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    subject: &Digest,
+    has_listed: bool,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
+    let (mut pages, doubt) = match referrers_by_api(client, view, repository, subject, deadline).await {
+        Err(fault @ UpstreamFault::Status { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. }) => {
+            (Vec::new(), Some(fault))
+        }
+        Err(fault) if fault == web_page() => (Vec::new(), Some(fault)),
+        pages => (pages?, None),
+    };
+    if pages.is_empty() {
+        let tag = Reference::Tag(Tag::referrers_fallback(subject));
+        match manifest_requests::get(client, view, repository, &tag, false, deadline).await? {
+            UpstreamAnswer::Here(index) => pages.push(index.bytes),
+            miss @ UpstreamAnswer::NotHere(_) => return doubt.filter(|_| has_listed).map_or(Ok(miss), Err),
+        }
+    }
+    // This may parse megabytes of JSON.
+    let index = offload(move || referrers_index::of_pages(&pages)).await.ok().and_then(Result::ok);
+    let invalid =
+        || UpstreamFault::BadAnswer("the list of referrers is not an image index of at most 4 MiB".to_owned());
+    let Some(bytes) = index.ok_or_else(invalid)? else { return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) };
+    let media_type = OCI_INDEX.parse().expect("a valid media type");
+    Ok(UpstreamAnswer::Here(FetchedManifest { digest: Digest::sha256(&bytes), bytes, media_type, etag: None }))
+}
+
+/// The pages of the list. Empty if the upstream has no referrers API.
+async fn referrers_by_api(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    subject: &Digest,
+    deadline: &Deadline,
+) -> Result<Vec<Bytes>, UpstreamFault> {
+    let mut pages = Vec::new();
+    let mut total_bytes = 0;
+    let mut visited = VisitedPages::default();
+    let mut query: Option<String> = None;
+    loop {
+        let mut request = UpstreamRequest::get("referrers", repository, format!("referrers/{subject}"), deadline);
+        request.purpose = Purpose::Optional;
+        request.query = query;
+        request.headers.insert(ACCEPT, HeaderValue::from_static(OCI_INDEX));
+        let response = match request.send(client, view).await {
+            Ok(UpstreamAnswer::Here(response)) if !pages.is_empty() || is_index(&response) => response,
+            Ok(_) if !pages.is_empty() => return Err(bad_link("its page is missing")),
+            Err(fault) if !pages.is_empty() || !is_unsupported(&fault) => return Err(fault),
+            Ok(UpstreamAnswer::NotHere(miss)) if miss != UpstreamMiss::NotFound => {
+                return Err(UpstreamFault::Status { status: StatusCode::FORBIDDEN, retry_after: None });
+            }
+            // If a proxy gives this answer to everything, the request for the fallback tag fails.
+            _ => return Ok(pages),
+        };
+        let next = link_header::next(&response.headers).map_err(bad_link)?;
+        pages.push(page(response, client.buffer(view), &mut total_bytes, deadline).await?);
+        match next {
+            None => return Ok(pages),
+            Some(next) => query = Some(visited.visit(next)?),
+        }
+    }
+}
+
+/// Reads one page, within the remaining size limit of the list.
+async fn page(
+    response: HttpResponse,
+    buffer: Buffer,
+    total_bytes: &mut u64,
+    deadline: &Deadline,
+) -> Result<Bytes, UpstreamFault> {
+    if response.status != StatusCode::OK {
+        return Err(UpstreamFault::Status { status: response.status, retry_after: None });
+    }
+    let left = LISTING_MAX_BYTES - *total_bytes;
+    let body = tokio::time::timeout(deadline.remaining(), read_body(response, buffer, left, "list"));
+    let body = body.await.map_err(|_| deadline.over())??;
+    *total_bytes += body.len() as u64;
+    Ok(body)
+}
+
+/// Registries without the API answer with any of these statuses.
+fn is_unsupported(fault: &UpstreamFault) -> bool {
+    match fault {
+        UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status) => {
+            matches!(status.as_u16(), 400 | 404..=406 | 410 | 501)
+        }
+        _ => false,
+    }
+}
+
+fn is_index(response: &HttpResponse) -> bool {
+    let media_type = response.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or(OCI_INDEX);
+    media_type.contains("json")
+}
+
+fn bad_link(reason: &str) -> UpstreamFault {
+    UpstreamFault::BadAnswer(format!("the list has an unusable Link header: {reason}"))
+}
+
+#[cfg(test)]
+#[path = "list_requests_tests.rs"]
+mod tests;

@@ -1,0 +1,162 @@
+//! Requests for manifests of an upstream.
+
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_TYPE, ETAG};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_base::oci::manifest;
+use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::media_type::{MANIFEST_ACCEPT, MediaType};
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::limits;
+
+use super::classify_response::is_head_inconclusive;
+use super::headers::header;
+use super::response_body::read_body;
+use super::send::{Purpose, UpstreamRequest};
+use crate::client::UpstreamClient;
+use crate::error::{UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
+use crate::requests::deadline::Deadline;
+
+/// Longest upstream `ETag` that is recorded.
+const UPSTREAM_ETAG_MAX: usize = 256;
+
+/// A manifest as the upstream sent it.
+#[derive(Debug, Clone)]
+pub struct FetchedManifest {
+    /// The unchanged bytes.
+    pub bytes: Bytes,
+    /// Computed from the bytes.
+    pub digest: Digest,
+    /// From the upstream's `Content-Type`, else from the manifest, else unknown.
+    pub media_type: MediaType,
+    /// The upstream's `ETag`.
+    pub etag: Option<String>,
+}
+
+/// The result of a HEAD request for a manifest.
+#[derive(Debug, Clone)]
+pub struct ManifestHead {
+    /// The digest, if the upstream sends one.
+    pub digest: Option<Digest>,
+    /// The upstream's `ETag`.
+    pub etag: Option<String>,
+}
+
+/// Fetches a manifest, reads it to its end and hashes it. If `is_probe`, no client has asked for it, and a fault does not count
+/// against the upstream.
+pub async fn get(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    reference: &Reference,
+    is_probe: bool,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
+    let mut request = request("manifest_get", repository, reference, deadline);
+    if is_probe {
+        request.purpose = Purpose::Probe;
+    }
+    let response = match request.send(client, view).await? {
+        UpstreamAnswer::Here(response) => response,
+        UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+    };
+    if response.status != StatusCode::OK {
+        return Err(UpstreamFault::Status { status: response.status, retry_after: None });
+    }
+    let stated_digest: Option<Digest> =
+        header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());
+    let etag = etag(&response.headers);
+    let content_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse().ok());
+    let read = read_body(response, client.buffer(view), limits::MANIFEST_MAX_BYTES, "manifest");
+    let bytes = tokio::time::timeout(deadline.remaining(), read).await.map_err(|_| deadline.over())??;
+    client.metrics.received(view.upstream.id, bytes.len() as u64);
+    if manifest::is_signed_schema_1(&bytes) {
+        return Err(UpstreamFault::Denied(Box::new(signed_schema_1())));
+    }
+    let damaged = |cause: String| {
+        client.count_damage(view, &deadline.initiator());
+        UpstreamFault::Damaged(cause)
+    };
+    // Clients cannot make this check, because they only see the gateway's own header.
+    if let Some(stated_digest) = stated_digest
+        && Digest::of(stated_digest.algorithm(), &bytes) != stated_digest
+    {
+        return Err(damaged("the manifest does not match its Docker-Content-Digest header".to_owned()));
+    }
+    // The registry's digest algorithm is kept, because each revalidation compares digests.
+    let named_digest = reference.digest().or(stated_digest.as_ref());
+    let algorithm = named_digest.map_or(Algorithm::Sha256, Digest::algorithm);
+    let digest = Digest::of(algorithm, &bytes);
+    if let Some(expected) = reference.digest()
+        && digest != *expected
+    {
+        return Err(damaged(format!("the manifest has digest {digest}, expected {expected}")));
+    }
+    // For a tag, a sign-in page with status 200 would be served as the image for a day. For a digest, the bytes
+    // match and are a blob.
+    if !manifest::is_document(&bytes) {
+        return if reference.digest().is_some() {
+            Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))
+        } else {
+            Err(UpstreamFault::BadAnswer("the response for a tag is not a manifest".to_owned()))
+        };
+    }
+    let media_type: MediaType = content_type.unwrap_or_else(|| manifest::media_type(&bytes));
+    Ok(UpstreamAnswer::Here(FetchedManifest { bytes, digest, media_type, etag }))
+}
+
+/// Sends a HEAD request for a manifest.
+pub async fn head(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    reference: &Reference,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<ManifestHead>, UpstreamFault> {
+    let mut request = request("manifest_head", repository, reference, deadline);
+    request.method = Method::HEAD;
+    match request.send(client, view).await {
+        Ok(UpstreamAnswer::Here(response)) => {
+            let digest = header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());
+            Ok(UpstreamAnswer::Here(ManifestHead { digest, etag: etag(&response.headers) }))
+        }
+        Ok(UpstreamAnswer::NotHere(not_here)) => Ok(UpstreamAnswer::NotHere(not_here)),
+        Err(fault) if is_head_inconclusive(&fault) => {
+            Ok(UpstreamAnswer::Here(ManifestHead { digest: None, etag: None }))
+        }
+        Err(fault) => Err(fault),
+    }
+}
+
+fn request<'a>(
+    kind: &'static str,
+    repository: &'a RepositoryName,
+    reference: &Reference,
+    deadline: &'a Deadline,
+) -> UpstreamRequest<'a> {
+    let mut request = UpstreamRequest::get(kind, repository, format!("manifests/{reference}"), deadline);
+    request.headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
+    if reference.tag().is_some_and(|tag| tag.subject().is_some()) {
+        request.purpose = Purpose::Optional;
+    }
+    request
+}
+
+fn etag(headers: &HeaderMap) -> Option<String> {
+    header(headers, &ETAG).filter(|etag| etag.len() <= UPSTREAM_ETAG_MAX).map(str::to_owned)
+}
+
+/// The digest of a signed schema 1 manifest covers its payload without the signatures, so neither clients nor this
+/// cache can compare it with the bytes.
+fn signed_schema_1() -> UpstreamDenial {
+    UpstreamDenial {
+        status: StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        code: "UNSUPPORTED".to_owned(),
+        message:
+            "the upstream has a signed schema 1 manifest, a format that Roadstead does not serve: push the image again \
+                  with a current client"
+                .to_owned(),
+    }
+}

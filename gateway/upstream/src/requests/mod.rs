@@ -1,0 +1,15 @@
+//! The requests that are sent to an upstream, and what their responses mean.
+
+pub mod blob_requests;
+pub(crate) mod classify_response;
+pub mod connection_test;
+pub mod deadline;
+mod headers;
+mod link_header;
+pub mod list_requests;
+pub mod manifest_requests;
+pub(crate) mod redirect;
+pub mod referrers_index;
+pub(crate) mod response_body;
+mod send;
+pub(crate) mod statistics;

@@ -1,0 +1,95 @@
+//! Response bodies: read up to a limit, or reported to the circuit breaker at their end.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::{BoxStream, Stream};
+use http::header::CONTENT_ENCODING;
+use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
+use roadstead_base::limits::buffer_memory::Buffer;
+use roadstead_proto::clock::Clock;
+
+use super::headers::{content_length, header};
+use crate::error::{UpstreamAnswer, UpstreamFault, transport_fault};
+use crate::health::by_source::RequestGuard;
+use crate::requests::deadline::Deadline;
+
+type Body = BoxStream<'static, Result<Bytes, ExchangeError>>;
+
+/// Reports to the circuit breaker how a body ended. A response whose body stalls is a fault.
+pub(super) struct TrackedBody {
+    body: Body,
+    guard: Option<RequestGuard>,
+    deadline: Deadline,
+    clock: Arc<dyn Clock>,
+}
+
+impl TrackedBody {
+    pub(crate) fn new(body: Body, guard: RequestGuard, deadline: Deadline, clock: Arc<dyn Clock>) -> Self {
+        Self { body, guard: Some(guard), deadline, clock }
+    }
+
+    fn finish(&mut self, result: Result<(), UpstreamFault>) {
+        if let Some(guard) = self.guard.take() {
+            guard.finish(&result.map(UpstreamAnswer::Here), self.clock.monotonic());
+        }
+    }
+}
+
+impl Stream for TrackedBody {
+    type Item = Result<Bytes, ExchangeError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = self.body.as_mut().poll_next(context);
+        match &next {
+            Poll::Ready(None) => self.finish(Ok(())),
+            Poll::Ready(Some(Err(error))) => self.finish(Err(transport_fault(error.clone()))),
+            _ => {}
+        }
+        next
+    }
+}
+
+impl Drop for TrackedBody {
+    fn drop(&mut self) {
+        // A reader that stops before the deadline is no fault of the upstream.
+        if self.deadline.remaining().is_zero() {
+            self.finish(Err(self.deadline.over()));
+        }
+    }
+}
+
+/// Reads a body of at most `max` bytes and checks it against `Content-Length`. `content` names it in faults.
+pub(crate) async fn read_body(
+    mut response: HttpResponse,
+    mut body: Buffer,
+    max: u64,
+    content: &str,
+) -> Result<Bytes, UpstreamFault> {
+    // The request asked for no encoding. Compressed bytes would be a different manifest.
+    if header(&response.headers, &CONTENT_ENCODING).is_some_and(|encoding| !encoding.eq_ignore_ascii_case("identity")) {
+        return Err(UpstreamFault::BadAnswer(format!(
+            "the {content} is compressed, although the request does not allow that"
+        )));
+    }
+    let expected_length = content_length(&response.headers);
+    while let Some(chunk) = response.body.next().await {
+        let chunk = chunk.map_err(transport_fault)?;
+        if body.len() as u64 + chunk.len() as u64 > max {
+            return Err(UpstreamFault::BadAnswer(format!("the {content} is larger than {max} bytes")));
+        }
+        body.push(&chunk)?;
+    }
+    // A tag has no digest to check against, so a truncated body would become its new content.
+    if expected_length.is_some_and(|expected_length| expected_length != body.len() as u64) {
+        return Err(UpstreamFault::Connection(format!("the {content} ended before its Content-Length")));
+    }
+    Ok(body.into_bytes())
+}
+
+#[cfg(test)]
+#[path = "response_body_tests.rs"]
+mod tests;

@@ -1,0 +1,306 @@
+//! One request for content: authenticates by challenge, follows redirects and reads the response.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use http::header::{ACCEPT_ENCODING, RANGE};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use roadstead_base::http_exchange::{HttpResponse, ReferredBy};
+use roadstead_base::limits::concurrency::Slot;
+use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_base::telemetry::steps;
+use roadstead_proto::configuration::upstream::Origin;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::trace;
+
+use super::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
+use super::deadline::Deadline;
+use super::redirect::{self, RedirectChain, is_redirect};
+use super::response_body::TrackedBody;
+use crate::authentication::bearer_token::Authorization;
+use crate::authentication::refused_password_backoff::UpstreamAccount;
+use crate::authentication::sign_in::{SignIn, ping};
+use crate::client::{Hop, UpstreamClient};
+use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::health::by_source::Circuit;
+
+type RequestResult = Result<UpstreamAnswer<HttpResponse>, UpstreamFault>;
+
+/// What a failed request says about its upstream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A request of every pull. Its faults count for the circuit breaker.
+    Pull,
+    /// Lists and signatures. Registries that serve images well answer these in odd ways, so only their own 429 counts.
+    Optional,
+    /// A request that docker and containerd do not send, and that only saves work. Nothing counts: the
+    /// caller continues with a request that they do send.
+    Probe,
+}
+
+pub(super) struct UpstreamRequest<'a> {
+    /// Label in metrics.
+    kind: &'static str,
+    pub(super) purpose: Purpose,
+    pub(crate) method: Method,
+    repository: &'a RepositoryName,
+    /// Path after the repository: `manifests/latest`.
+    path: String,
+    /// Query in its encoded form.
+    pub(super) query: Option<String>,
+    pub(crate) headers: HeaderMap,
+    deadline: &'a Deadline,
+}
+
+impl<'a> UpstreamRequest<'a> {
+    pub(crate) fn get(
+        kind: &'static str,
+        repository: &'a RepositoryName,
+        path: String,
+        deadline: &'a Deadline,
+    ) -> Self {
+        // Digests cover the bytes as they are stored.
+        let headers = HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("identity"))]);
+        Self { kind, purpose: Purpose::Pull, method: Method::GET, repository, path, query: None, headers, deadline }
+    }
+
+    fn is_blob(&self) -> bool {
+        self.path.starts_with("blobs/")
+    }
+
+    fn is_head_probe(&self) -> bool {
+        self.purpose == Purpose::Probe && self.method == Method::HEAD
+    }
+
+    fn counts_against_upstream(&self, fault: &UpstreamFault) -> bool {
+        match self.purpose {
+            // After a full queue, the request was not sent.
+            Purpose::Pull => *fault != UpstreamFault::QueueFull,
+            Purpose::Optional => matches!(fault, UpstreamFault::RateLimited { .. }),
+            Purpose::Probe => false,
+        }
+    }
+
+    /// Sends the request and counts its outcome.
+    pub(crate) async fn send(self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+        let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
+        let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
+        let is_resume = self.kind == "blob_get" && self.headers.contains_key(RANGE);
+        let name = &view.upstream.settings.name;
+        trace::step(|| steps::asked(name));
+        let admitted = client.breakers.admit(view, circuit, subject, is_resume, client.clock.monotonic());
+        let counter = client.counter(view, &self.deadline.initiator());
+        let breaker_guard = admitted.inspect_err(|fault| {
+            counter.paused();
+            trace::step(|| fault.step(name));
+        })?;
+        let time_left = self.deadline.remaining();
+        // The token endpoint has a timeout of its own, because other requests may wait for the same token.
+        let mut answer = self.deadline.limit(self.exchange(client, view)).await.flatten();
+        let waited = time_left.saturating_sub(self.deadline.remaining());
+        if matches!(answer, Ok(_) | Err(UpstreamFault::Timeout(_))) {
+            client.metrics.waited_for_headers(view.upstream.id, waited);
+        }
+        counter.answered(self.kind, &mut answer, waited);
+        match &mut answer {
+            Err(fault) if !self.counts_against_upstream(fault) => drop(breaker_guard),
+            // The body of a blob may take hours, and its readers handle its faults. The GET of a manifest ends with its body.
+            Ok(UpstreamAnswer::Here(response)) if self.kind == "manifest_get" && self.purpose == Purpose::Pull => {
+                let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
+                let deadline = self.deadline.clone();
+                response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
+            }
+            answer => breaker_guard.finish(answer, client.clock.monotonic()),
+        }
+        match &answer {
+            Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
+            // `ask_in_order` adds this step, also for an answer that is remembered.
+            Ok(UpstreamAnswer::NotHere(_)) => {}
+            Err(_) if self.purpose == Purpose::Probe => {}
+            Err(fault) => trace::step(|| fault.step(name)),
+        }
+        let outcome = match &answer {
+            Ok(UpstreamAnswer::Here(_)) => "here",
+            Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
+            Err(fault) => fault.exact_reason(),
+        };
+        client.metrics.request(view.upstream.id, self.kind, outcome);
+        answer
+    }
+
+    /// Sends HTTP requests until one has the final answer.
+    async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+        if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
+            return Err(UpstreamFault::CredentialsSealed(reason.clone()));
+        }
+        let address = &view.upstream.settings.url;
+        let repository = &address.repository(self.repository).map_err(|_| {
+            UpstreamFault::BadAnswer("the repository name is too long with the upstream's prefix".to_owned())
+        })?;
+        let mut url = address.api(&format!("{repository}/{}", self.path));
+        if let Some(query) = &self.query {
+            url = redirect::with_query(url, query);
+        }
+        let sign_in = SignIn { client, view, repository, deadline: self.deadline };
+        let mut next = NextRequest {
+            original: self,
+            authorization: sign_in.by_last_challenge().await?,
+            sign_in,
+            account: UpstreamAccount::of(view),
+            method: self.method.clone(),
+            chain: RedirectChain::new(url, None),
+            sign_ins: 0,
+        };
+        loop {
+            let (response, password_slot) = next.send().await?;
+            let status = response.status;
+            if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
+                next.accepted(&response)?;
+                // Signed URLs do not accept HEAD.
+                if !is_redirect(status) || self.is_head_probe() {
+                    return Ok(UpstreamAnswer::Here(response));
+                }
+                next.redirected(&response)?;
+                // GHCR has no referrers API, and sends the paths that it does not know to a web site.
+                if self.kind == "referrers" && !next.chain.url.path().contains("/referrers/") {
+                    return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+                }
+            } else if let Some(miss) = next.refused(response, password_slot).await? {
+                return Ok(UpstreamAnswer::NotHere(miss));
+            }
+        }
+    }
+}
+
+/// The next HTTP request for an [`UpstreamRequest`]. A redirect, a challenge or an unclear response to HEAD changes it.
+struct NextRequest<'a> {
+    original: &'a UpstreamRequest<'a>,
+    sign_in: SignIn<'a>,
+    account: UpstreamAccount,
+    method: Method,
+    chain: RedirectChain,
+    authorization: Option<Authorization>,
+    /// Challenges of the current origin that were answered.
+    sign_ins: usize,
+}
+
+impl NextRequest<'_> {
+    /// Whether it goes to the upstream itself, and not to a host that it redirected to.
+    fn is_own(&self) -> bool {
+        self.sign_in.view.upstream.settings.url.is_origin_of(&self.chain.url)
+    }
+
+    fn sends_password(&self) -> bool {
+        self.authorization.as_ref().is_some_and(Authorization::is_password)
+    }
+
+    /// Also returns the slot in which a password was sent. It is kept until the response is understood.
+    async fn send(&self) -> Result<(HttpResponse, Option<Slot>), UpstreamFault> {
+        let SignIn { client, view, deadline, .. } = self.sign_in;
+        let slot =
+            if self.sends_password() { Some(client.guard.password_slot(&self.account, deadline).await?) } else { None };
+        let hop = Hop {
+            method: self.method.clone(),
+            url: &self.chain.url,
+            headers: self.original.headers.clone(),
+            bulk: self.original.is_blob() && self.method == Method::GET,
+            referred_by: self.chain.referred_by,
+        };
+        let response = client.send(view, hop, self.authorization.as_ref(), deadline).await?;
+        if self.is_own() {
+            client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
+        }
+        Ok((response, slot))
+    }
+
+    /// Checks the type of the content, and notes that the credentials work.
+    fn accepted(&self, response: &HttpResponse) -> Result<(), UpstreamFault> {
+        let SignIn { client, repository, .. } = self.sign_in;
+        // A blob store may guess the type of a blob. Its size and digest are checked.
+        if response.status == StatusCode::OK && (self.is_own() || self.original.kind != "blob_get") {
+            check_content(&response.headers)?;
+        }
+        if self.sends_password() {
+            client.guard.record_accepted(&self.account);
+        }
+        if self.is_own() && self.authorization.is_some() {
+            client.guard.record_repository(&self.account, repository);
+        }
+        Ok(())
+    }
+
+    /// Credentials stay with their origin.
+    fn redirected(&mut self, response: &HttpResponse) -> Result<(), UpstreamFault> {
+        let origin = Origin::of(&self.chain.url);
+        self.chain.advance_at(self.sign_in.view, response)?;
+        if Origin::of(&self.chain.url) != origin {
+            self.authorization = None;
+            self.sign_ins = 0;
+        }
+        Ok(())
+    }
+
+    /// Reads a response without content. Returns `None` if the request was changed and has to be sent again.
+    async fn refused(
+        &mut self,
+        response: HttpResponse,
+        password_slot: Option<Slot>,
+    ) -> Result<Option<UpstreamMiss>, UpstreamFault> {
+        let SignIn { client, view, deadline, .. } = self.sign_in;
+        let server = ReferredBy(response.remote);
+        let sent = self.authorization.as_ref();
+        let header = sent.map(|sent| &sent.header);
+        let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
+
+        // ECR Public answers each HEAD of a blob with 401, and Harbor with 404. Only a refused password is checked, so that
+        // probes do not lock the account.
+        let may_be_password = self.sends_password() && response.may_refuse_password();
+        if self.original.is_head_probe() && !may_be_password && (sent.is_some() || response.challenge.is_none()) {
+            return Ok(Some(UpstreamMiss::NotFound));
+        }
+
+        // Answer a challenge.
+        if let Some(challenge) =
+            self.sign_in.next_challenge(&response, server, self.is_own(), sent, self.sign_ins).await?
+        {
+            // Signing in takes time and a slot of its own.
+            drop(password_slot);
+            return match self.sign_in.by_challenge(&challenge, sent).await? {
+                UpstreamAnswer::Here(authorization) => {
+                    self.authorization = Some(authorization);
+                    self.sign_ins += 1;
+                    Ok(None)
+                }
+                // A firewall denies tokens too. Without a password, no sign-in has shown that the registry answers.
+                UpstreamAnswer::NotHere(miss @ UpstreamMiss::TokenDenied) if !response.is_from_registry() => {
+                    ping(client, view, None, deadline).await?;
+                    Ok(Some(miss))
+                }
+                UpstreamAnswer::NotHere(miss) => Ok(Some(miss)),
+            };
+        }
+
+        // Like docker, repeat a HEAD as GET before it counts as "not here". Some proxies answer only GET for what they have not cached.
+        let is_404 = response.status == StatusCode::NOT_FOUND;
+        if self.method == Method::HEAD
+            && (is_404 || (response.status == StatusCode::UNAUTHORIZED && !self.sends_password()))
+        {
+            self.method = Method::GET;
+            return Ok(None);
+        }
+
+        // The response is final. A broken redirect does not mean that the upstream lacks the content.
+        let is_broken_blob_link = !self.is_own() && self.original.is_blob() && is_broken_link(response.status);
+        if is_broken_blob_link || (self.chain.is_redirected() && is_404 && !response.is_from_registry()) {
+            return Err(UpstreamFault::RedirectTarget(response.status));
+        }
+        match self.sign_in.check_miss(&response, sent).await {
+            // The limit of another host is not that of the upstream.
+            Err(UpstreamFault::RateLimited { .. }) if !self.is_own() && self.original.purpose != Purpose::Pull => {
+                Err(if response.is_page() { web_page() } else { UpstreamFault::RedirectTarget(response.status) })
+            }
+            miss => miss.map(Some),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! What a request to an upstream adds to the statistics. It counts for the registry and the account of the first
+//! client that waits for it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::{BoxStream, Stream};
+use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
+use roadstead_base::limits::concurrency::{ClientKey, Requester};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow, account_label};
+use tokio::time::Instant;
+
+use super::classify_response::is_head_inconclusive;
+use crate::error::{UpstreamAnswer, UpstreamFault};
+
+/// A long download is counted in parts of this size, so that its bytes are in the half hours in which they arrived.
+const COUNT_EVERY_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Takes the counts of requests to upstreams.
+pub type StatisticsSink = Arc<dyn Fn(StatisticsRow) + Send + Sync>;
+
+/// Counts one request for the registry of the client that caused it.
+pub(crate) struct RequestCounter {
+    sink: StatisticsSink,
+    clock: Arc<dyn Clock>,
+    /// `None` for work in the background that belongs to no registry. It is not counted.
+    registry: Option<RegistryId>,
+    upstream: UpstreamId,
+    client: ClientKey,
+}
+
+impl RequestCounter {
+    pub(crate) fn new(
+        sink: StatisticsSink,
+        clock: Arc<dyn Clock>,
+        upstream: UpstreamId,
+        requester: &Requester,
+    ) -> Self {
+        Self { sink, clock, registry: requester.registry, upstream, client: requester.client.clone() }
+    }
+
+    /// The circuit breaker has refused the request.
+    pub(crate) fn paused(&self) {
+        self.add_total(Counts { paused_requests: 1, ..Counts::default() });
+    }
+
+    /// Counts the request, and the body of a manifest or blob while it is read. `waited` excludes the queues of this gateway.
+    pub(super) fn answered(
+        self,
+        kind: &str,
+        answer: &mut Result<UpstreamAnswer<HttpResponse>, UpstreamFault>,
+        waited: Duration,
+    ) {
+        self.add_total(request_counts(kind, answer.as_ref().err(), waited));
+        let Ok(UpstreamAnswer::Here(response)) = answer else { return };
+        if kind == "manifest_get" {
+            let download = Counts { manifest_downloads: 1, ..Counts::default() };
+            self.add_total(download);
+            self.add(Series::Accounts, account_name(&self.client), download);
+        }
+        if matches!(kind, "manifest_get" | "blob_get") {
+            let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
+            // Tags are checked however few bytes are downloaded, so their latency would distort the speed.
+            let download_micros = if kind == "blob_get" { micros(waited) } else { 0 };
+            let counts = Counts { download_micros, ..Counts::default() };
+            response.body = CountedBody { body, counter: self, counts, waiting_since: None }.boxed();
+        }
+    }
+
+    pub(crate) fn add_total(&self, counts: Counts) {
+        self.add(Series::Totals, String::new(), counts);
+    }
+
+    fn add(&self, series: Series, account: String, counts: Counts) {
+        let Some(registry) = self.registry else { return };
+        (self.sink)(StatisticsRow {
+            start: HalfHour::of(self.clock.now()).start().0,
+            series: series.into(),
+            registry: Some(registry.0),
+            upstream: Some(self.upstream.0),
+            account,
+            counts: Some(counts),
+            ..StatisticsRow::default()
+        });
+    }
+}
+
+fn request_counts(kind: &str, fault: Option<&UpstreamFault>, waited: Duration) -> Counts {
+    let sent = Counts { upstream_requests: 1, response_micros: micros(waited), ..Counts::default() };
+    match fault {
+        Some(UpstreamFault::QueueFull) => Counts::default(),
+        Some(UpstreamFault::Paused { .. }) => Counts { paused_requests: 1, ..Counts::default() },
+        None | Some(UpstreamFault::Denied(_) | UpstreamFault::Full(_)) => sent,
+        Some(_) if matches!(kind, "blob_head" | "blob_probe") => sent,
+        Some(fault) if kind == "manifest_head" && is_head_inconclusive(fault) => sent,
+        Some(_) => Counts { upstream_faults: 1, ..sent },
+    }
+}
+
+fn account_name(client: &ClientKey) -> String {
+    match client {
+        ClientKey::Background => "background".to_owned(),
+        ClientKey::Address(_) => "anonymous".to_owned(),
+        ClientKey::Account(_, kind, account) => account_label(kind, account),
+    }
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Counts the bytes of a body, and the time in which its reader waited for them. A slow reader does not make the upstream look slow.
+struct CountedBody {
+    body: BoxStream<'static, Result<Bytes, ExchangeError>>,
+    counter: RequestCounter,
+    /// Not yet passed to the sink.
+    counts: Counts,
+    waiting_since: Option<Instant>,
+}
+
+impl CountedBody {
+    fn flush(&mut self) {
+        self.counter.add_total(std::mem::take(&mut self.counts));
+    }
+}
+
+impl Stream for CountedBody {
+    type Item = Result<Bytes, ExchangeError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Poll::Ready(next) = self.body.as_mut().poll_next(context) else {
+            self.waiting_since.get_or_insert_with(Instant::now);
+            return Poll::Pending;
+        };
+        let waited = self.waiting_since.take().map_or(0, |since| micros(since.elapsed()));
+        self.counts.download_micros += waited;
+        match &next {
+            Some(Ok(piece)) => self.counts.downloaded_bytes += piece.len() as u64,
+            Some(Err(_)) => self.counts.upstream_faults += 1,
+            None => {}
+        }
+        if next.is_none() || self.counts.downloaded_bytes >= COUNT_EVERY_BYTES {
+            self.flush();
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl Drop for CountedBody {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    #[test]
+    fn only_failures_of_the_upstream_are_faults() {
+        let status = |status| Some(UpstreamFault::of_status(status, None));
+        let timeout = UpstreamFault::Timeout(Duration::from_secs(1));
+        for (kind, fault, requests_faults_paused) in [
+            ("manifest_get", None, (1, 0, 0)),
+            ("manifest_get", status(StatusCode::BAD_GATEWAY), (1, 1, 0)),
+            ("manifest_get", status(StatusCode::TOO_MANY_REQUESTS), (1, 1, 0)),
+            ("manifest_get", status(StatusCode::METHOD_NOT_ALLOWED), (1, 1, 0)),
+            ("manifest_head", status(StatusCode::METHOD_NOT_ALLOWED), (1, 0, 0)),
+            ("blob_get", Some(timeout.clone()), (1, 1, 0)),
+            ("blob_get", Some(timeout.paused(Duration::from_secs(1))), (0, 0, 1)),
+            ("blob_get", Some(UpstreamFault::QueueFull), (0, 0, 0)),
+        ] {
+            let counts = request_counts(kind, fault.as_ref(), Duration::ZERO);
+            let counted = (counts.upstream_requests, counts.upstream_faults, counts.paused_requests);
+            assert_eq!(counted, requests_faults_paused, "{kind} {fault:?}");
+        }
+    }
+}

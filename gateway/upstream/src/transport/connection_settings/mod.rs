@@ -1,0 +1,152 @@
+//! Connection settings by origin: trusted authorities, client certificate and HTTP version. All values are validated.
+//!
+//! These settings belong to the process and apply by origin, not by upstream. Redirects and token realms lead to
+//! origins that no upstream names, and what one origin is shown (above all a client certificate) is never shown to
+//! another.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::private_addresses::NetworkPolicy;
+pub use roadstead_https::{Certificates, ClientIdentity, HttpVersion, PemError};
+use roadstead_proto::configuration::registry::GroupId;
+use url::Url;
+
+/// Longest silence within an upstream's body. There is no total limit, because a large layer may take hours.
+const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Settings of the connections to upstreams.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transport {
+    /// Certificate authorities that are trusted for all origins, besides those of the system.
+    pub authorities: Option<Certificates>,
+    /// Settings of single origins.
+    pub connections: Vec<OriginConnection>,
+    /// Which addresses may be connected to.
+    pub network: NetworkPolicy,
+    /// Longest silence before a response and within a body.
+    pub idle_timeout: Duration,
+}
+
+impl Default for Transport {
+    fn default() -> Self {
+        Self {
+            authorities: None,
+            connections: Vec::new(),
+            network: NetworkPolicy::default(),
+            idle_timeout: UPSTREAM_IDLE_TIMEOUT,
+        }
+    }
+}
+
+impl Transport {
+    /// The same settings for any address. For connections that only an administrator can configure.
+    #[must_use]
+    pub fn to_any_address(self) -> Self {
+        Self { network: NetworkPolicy::open(), ..self }
+    }
+}
+
+/// The settings of one origin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OriginConnection {
+    pub host: ConnectionHost,
+    pub settings: ConnectionSettings,
+    /// With a client certificate, only upstreams of these groups may connect to the origin.
+    pub groups: Vec<GroupId>,
+}
+
+impl OriginConnection {
+    /// Whether a request for an upstream of `group` is refused. It is not sent without the certificate instead, because upstreams with
+    /// the same address and account share their content.
+    pub(super) fn refuses(&self, url: &Url, group: GroupId) -> bool {
+        self.settings.identity.is_some() && self.host.is_host_of(url) && !self.groups.contains(&group)
+    }
+}
+
+/// Connection settings of an origin. Two origins with equal settings share a client.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ConnectionSettings {
+    /// Certificate authorities that are trusted besides those for all origins.
+    pub authorities: Option<Certificates>,
+    /// Client certificate for servers that ask for one.
+    pub identity: Option<ClientIdentity>,
+    /// The version of HTTP. With `Auto`, blobs use HTTP/1.1, so that each has a connection and thereby a TCP window of its own.
+    pub http: HttpVersion,
+}
+
+/// A host with an optional port. Without one, it stands for the default ports of URLs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConnectionHost {
+    /// In the form that URLs use: lower case, and an IPv6 address in brackets.
+    name: String,
+    port: Option<u16>,
+}
+
+/// The text is not a host with an optional port.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("expected a host or host:port without scheme and path, such as registry.internal:5000")]
+pub struct ConnectionHostError;
+
+impl ConnectionHost {
+    /// The host in the form that URLs use.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The port, or the default ports of URLs if none is given.
+    pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
+        let (configured, defaults) = match self.port {
+            Some(port) => (Some(port), &[][..]),
+            None => (None, &[443, 80][..]),
+        };
+        configured.into_iter().chain(defaults.iter().copied())
+    }
+
+    /// Whether the settings for this host apply to a URL.
+    pub(crate) fn is_host_of(&self, url: &Url) -> bool {
+        url.host_str() == Some(&*self.name) && self.ports().any(|port| url.port_or_known_default() == Some(port))
+    }
+
+    /// Whether an origin belongs to both.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.name == other.name && self.ports().any(|port| other.ports().any(|other_port| port == other_port))
+    }
+}
+
+impl FromStr for ConnectionHost {
+    type Err = ConnectionHostError;
+
+    fn from_str(text: &str) -> Result<Self, ConnectionHostError> {
+        // Parsed as a URL, so that the host has the same form as the URLs that it is compared with. Parsing as `http`
+        // keeps a port 443, and parsing as `https` keeps a port 80.
+        //
+        // The URL standard silently removes these characters: `ho\nst`, `/host`, `\host` and `@host` would all be
+        // `host`.
+        if text.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '\\' | '@')) {
+            return Err(ConnectionHostError);
+        }
+        let http = Url::parse(&format!("http://{text}/"));
+        let https = Url::parse(&format!("https://{text}/"));
+        let (Ok(http), Ok(https)) = (http, https) else { return Err(ConnectionHostError) };
+        let is_authority = http.path() == "/" && http.username().is_empty() && http.password().is_none();
+        let is_host_and_port = is_authority && http.query().is_none() && http.fragment().is_none();
+        match http.host_str() {
+            Some(name) if is_host_and_port => Ok(Self { name: name.to_owned(), port: http.port().or(https.port()) }),
+            _ => Err(ConnectionHostError),
+        }
+    }
+}
+
+impl fmt::Display for ConnectionHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.port {
+            Some(port) => write!(f, "{}:{port}", self.name),
+            None => f.write_str(&self.name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! Converts errors of reqwest to texts with their causes, and adds advice.
+
+use std::time::Duration;
+
+use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress};
+use roadstead_https::Proxy;
+
+use super::private_addresses::Unresolved;
+
+/// An error with its causes, which reqwest's own text leaves out.
+pub(super) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut text = error.to_string();
+    for cause in causes(error).skip(1) {
+        let cause_text = cause.to_string();
+        if !text.contains(&cause_text) {
+            text.push_str(": ");
+            text.push_str(&cause_text);
+        }
+    }
+    text
+}
+
+fn causes<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |error| error.source())
+}
+
+const SEE_AUTHORITIES: &str = "its certificate is not signed by a trusted authority: add the authority with `roadstead upstream \
+                               update NAME --upstream-ca FILE`, or for all upstreams with upstream_ca";
+const SEE_IDENTITY: &str = "it requires a client certificate, or refuses the one that was sent: see client_certificate in an \
+                            [[upstream_connection]]";
+const SEE_IDENTITY_PERHAPS: &str = "it closed the connection without an error, which may mean that it requires another client \
+                                    certificate: see client_certificate in an [[upstream_connection]]";
+const SEE_HTTP: &str = "it does not support the offered version of HTTP: see http in an [[upstream_connection]]";
+
+/// TLS alerts by which servers refuse a client certificate, or its absence.
+const REFUSALS: [&str; 7] = [
+    "CertificateRequired",
+    "UnknownCA",
+    "AccessDenied",
+    "BadCertificate",
+    "CertificateUnknown",
+    "CertificateExpired",
+    "DecryptError",
+];
+
+/// Error texts, in lower case, for a connection that the server closed during a request.
+const CLOSED_CONNECTION_TEXTS: [&str; 4] =
+    ["broken pipe", "connection reset", "connection aborted", "unexpected end of file"];
+
+/// Advice for a TLS session that could not be established, if the cause is known.
+///
+/// The text decides, because the HTTP/2 client passes on nothing else of a connection error.
+fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool) -> Option<&'static str> {
+    if text.contains("invalid peer certificate: UnknownIssuer") {
+        return Some(SEE_AUTHORITIES);
+    }
+    if let Some((_, alert)) = text.split_once("received fatal alert: ") {
+        if alert.starts_with("NoApplicationProtocol") {
+            return Some(SEE_HTTP);
+        }
+        if REFUSALS.iter().any(|refusal| alert.starts_with(refusal)) {
+            return Some(SEE_IDENTITY);
+        }
+    }
+    if let Some(advice) = roadstead_https::advice(text) {
+        return Some(advice);
+    }
+    // With TLS 1.3, a server refuses the client after it has begun to send, and the alert is often lost.
+    let is_closed = |cause: &hyper::Error| cause.is_canceled() || cause.is_closed();
+    let is_closed = causes(error).filter_map(|cause| cause.downcast_ref()).any(is_closed);
+    let text = text.to_ascii_lowercase();
+    let is_closed = is_closed || CLOSED_CONNECTION_TEXTS.iter().any(|words| text.contains(words));
+    (over_tls && is_closed).then_some(SEE_IDENTITY_PERHAPS)
+}
+
+pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Option<&Proxy>) -> ExchangeError {
+    if error.is_timeout() && !error.is_connect() {
+        return ExchangeError::Timeout(timeout);
+    }
+    let connecting = error.is_connect();
+    let over_tls = error.is_request() && error.url().is_some_and(|url| url.scheme() == "https");
+    if let Some(forbidden) = causes(&error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>()) {
+        return ExchangeError::Forbidden(forbidden.clone());
+    }
+    if let (None, Some(unresolved)) = (&proxy, causes(&error).find_map(|cause| cause.downcast_ref::<Unresolved>())) {
+        return ExchangeError::Connection(unresolved.to_string());
+    }
+    // The URL of a redirect target contains a signature.
+    connection_error(&error.without_url(), over_tls, proxy.filter(|_| connecting))
+}
+
+pub(super) fn connection_error(
+    error: &(dyn std::error::Error + 'static),
+    over_tls: bool,
+    proxy: Option<&Proxy>,
+) -> ExchangeError {
+    let mut text = chain(error);
+    if let Some(remedy) = remedy(error, &text, over_tls) {
+        text = format!("{text} ({remedy})");
+    }
+    if let Some(proxy) = proxy.and_then(|proxy| proxy.target.uri().authority()) {
+        text = format!("through the proxy {proxy} that the environment names: {text}");
+    }
+    ExchangeError::Connection(text)
+}

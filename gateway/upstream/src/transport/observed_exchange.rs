@@ -1,0 +1,75 @@
+//! Observes each HTTP request to an upstream: adds its span to the trace of its pull, and passes the `Date` of its response to the
+//! reference clock.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use http::HeaderValue;
+use http::header::DATE;
+use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_base::reference_clock::{ReferenceClock, TimeSource};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::upstream::UpstreamUrl;
+use roadstead_proto::trace::{Span, SpanKind, TRACEPARENT, TraceContext};
+
+use crate::requests::classify_response::date;
+
+/// See the module documentation.
+pub struct ObservedExchange {
+    pub inner: Arc<dyn HttpExchange>,
+    pub clock: Arc<ReferenceClock>,
+}
+
+fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
+    let url = &request.url;
+    span.text("http.request.method", &request.method);
+    span.text("server.address", url.host_str().unwrap_or_default());
+    span.number("server.port", url.port_or_known_default().unwrap_or_default());
+    // The address that a redirect names may contain a signature, and its host is no part of the trace.
+    let is_upstream = request.referred_by.is_none();
+    let path = if is_upstream { url.path() } else { "/REDACTED" };
+    span.text("url.full", format_args!("{}{path}", url.origin().ascii_serialization()));
+    if is_upstream && let Ok(value) = HeaderValue::try_from(context.to_string()) {
+        request.headers.insert(TRACEPARENT, value);
+    }
+}
+
+#[async_trait]
+impl HttpExchange for ObservedExchange {
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        let mut span = Span::begin(SpanKind::Client, || request.method.to_string());
+        if let Some(context) = span.context() {
+            describe(&mut span, &mut request, context);
+        }
+        // Redirects lead to caches, which may repeat an old date.
+        let server = request.referred_by.is_none().then(|| request.url.authority().to_owned());
+        let source = if request.group == Some(GroupId(1)) {
+            TimeSource::UpstreamOfFirstGroup
+        } else {
+            TimeSource::UpstreamOfAnotherGroup
+        };
+        let response = self.inner.send(request).await;
+        if let Ok(response) = &response {
+            span.number("http.response.status_code", response.status.as_u16());
+            if let Some((server, time)) = server.zip(date(&response.headers, &DATE)) {
+                self.clock.record(source, server, time);
+            }
+        }
+        span.end(match &response {
+            // A challenge and "not here" are parts of pulls that succeed.
+            Ok(response) if response.status.as_u16() < 400 || matches!(response.status.as_u16(), 401 | 404) => None,
+            Ok(response) => Some(response.status.canonical_reason().unwrap_or("_OTHER")),
+            Err(ExchangeError::Timeout(_)) => Some("timeout"),
+            Err(ExchangeError::Connection(_) | ExchangeError::Forbidden(_)) => Some("connection"),
+        });
+        response
+    }
+
+    async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
+        self.inner.check_address(url).await
+    }
+
+    async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
+        self.inner.reveals_network(url).await
+    }
+}

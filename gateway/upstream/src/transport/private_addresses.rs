@@ -1,0 +1,370 @@
+//! Which addresses may be connected to as upstreams. A user who may configure upstreams must not reach the gateway's
+//! own network.
+//!
+//! ```text
+//!   a request, a redirect, a token realm ──► its host is an address ──► the policy
+//!                                        └─► its host is a name ──► resolved for this connection ──► the policy ──► connect
+//! ```
+//!
+//! The policy applies to the address of each connection, so that a name that resolves to another address later (DNS
+//! rebinding) gains nothing. An opened network is open to the upstreams in it, and to their redirects and token realms
+//! within it. It stays closed to the redirects and token realms of all other upstreams. An HTTP proxy resolves names
+//! itself and applies its own policy; addresses in URLs are still checked here.
+//!
+//! A connection test does not reveal what a name resolves to: a reader could map the internal DNS by the difference between "closed"
+//! and "not found". In an opened network, neither its message nor its duration distinguishes a closed port from an open one.
+
+use std::collections::HashSet;
+use std::fmt::Debug;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, LazyLock};
+
+use async_trait::async_trait;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, ReferredBy};
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::limits;
+use url::{Host, Url};
+
+use crate::error::UNRESOLVED;
+
+/// Networks that are closed to upstreams unless they are opened, with a description, from the IANA registries of
+/// special-purpose addresses. The first match provides the description.
+const CLOSED: [(&str, &str); 27] = [
+    ("127.0.0.0/8", "loopback"),
+    ("::1/128", "loopback"),
+    ("169.254.0.0/16", "link-local, where clouds keep their metadata service"),
+    ("fe80::/10", "link-local"),
+    ("168.63.129.16/32", "the address of Azure's platform service"),
+    ("10.0.0.0/8", "private"),
+    ("172.16.0.0/12", "private"),
+    ("192.168.0.0/16", "private"),
+    ("fc00::/7", "private"),
+    ("fec0::/10", "private"),
+    ("100.64.0.0/10", "shared with the provider"),
+    ("0.0.0.0/8", "this host"),
+    ("::/128", "this host"),
+    ("192.0.0.0/24", "reserved"),
+    ("192.0.2.0/24", "for documentation"),
+    ("198.51.100.0/24", "for documentation"),
+    ("203.0.113.0/24", "for documentation"),
+    ("2001:db8::/32", "for documentation"),
+    ("3fff::/20", "for documentation"),
+    ("198.18.0.0/15", "for benchmarks"),
+    ("224.0.0.0/4", "multicast"),
+    ("ff00::/8", "multicast"),
+    ("240.0.0.0/4", "reserved"),
+    ("100::/64", "discarded"),
+    // These addresses embed others at positions that only the operator of the network knows.
+    ("64:ff9b:1::/48", "translated to inner addresses"),
+    ("2001::/32", "a tunnel"),
+    ("5f00::/16", "for segment routing"),
+];
+
+/// The addresses that upstreams may have: all public ones and the opened networks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NetworkPolicy {
+    opened: Vec<IpNet>,
+}
+
+/// The networks that a request may reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NetworkReach {
+    /// Public addresses and all opened networks.
+    Opened,
+    /// Public addresses and these networks.
+    Within(Arc<[IpNet]>),
+}
+
+/// Concurrent name lookups. The system's resolver blocks a thread for each, and files need threads too.
+const LOOKUPS_MAX: usize = 128;
+const LOOKUPS_OF_A_GROUP_MAX: usize = 32;
+
+tokio::task_local! {
+    /// The group that a request is sent for.
+    static GROUP: Option<GroupId>;
+    /// Limits the names that are resolved for a request.
+    static REACH: NetworkReach;
+}
+
+/// Runs a request for a group, which limits its name lookups.
+pub async fn on_behalf_of<T>(group: Option<GroupId>, request: impl Future<Output = T>) -> T {
+    GROUP.scope(group, request).await
+}
+
+impl NetworkReach {
+    /// Public addresses only.
+    pub fn public() -> Self {
+        Self::Within(Arc::default())
+    }
+
+    fn policy(&self, policy: &NetworkPolicy) -> NetworkPolicy {
+        match self {
+            Self::Opened => policy.clone(),
+            Self::Within(networks) => NetworkPolicy::opening(networks.to_vec()),
+        }
+    }
+
+    /// Runs a request within this limit.
+    pub async fn limit<T>(self, request: impl Future<Output = T>) -> T {
+        REACH.scope(self, request).await
+    }
+
+    /// The limit that applies to the caller.
+    pub(super) fn of_caller() -> Self {
+        REACH.try_with(Clone::clone).unwrap_or(Self::Opened)
+    }
+}
+
+/// The host name has no address.
+#[derive(Debug, thiserror::Error)]
+#[error("{UNRESOLVED}: {0}")]
+pub(super) struct Unresolved(#[from] io::Error);
+
+impl NetworkPolicy {
+    /// Allows public addresses and these networks.
+    pub fn opening(opened: Vec<IpNet>) -> Self {
+        Self { opened }
+    }
+
+    /// Allows every address.
+    pub fn open() -> Self {
+        Self { opened: vec![Ipv4Net::default().into(), Ipv6Net::default().into()] }
+    }
+
+    pub fn opened(&self) -> &[IpNet] {
+        &self.opened
+    }
+
+    /// Checks whether an address may be connected to.
+    ///
+    /// # Errors
+    /// If it is closed: why, and how to open it.
+    pub fn check(&self, address: IpAddr) -> Result<(), ForbiddenAddress> {
+        let is_open = |address: IpAddr| self.opened.iter().any(|network| network.contains(&address));
+        if is_open(address) {
+            return Ok(());
+        }
+        let candidates = [Some(address), embedded(address)].into_iter().flatten();
+        for candidate in candidates.filter(|candidate| !is_open(*candidate)) {
+            if let Some(description) = closed(candidate) {
+                return Err(ForbiddenAddress { address, description, network: candidate.into(), is_led: false });
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a URL whose host is an address. A name is checked when it is resolved.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn check_url(&self, url: &Url) -> Result<(), ForbiddenAddress> {
+        match url.host() {
+            Some(Host::Ipv4(address)) => self.check(address.into()),
+            Some(Host::Ipv6(address)) => self.check(address.into()),
+            Some(Host::Domain(_)) | None => Ok(()),
+        }
+    }
+}
+
+fn closed(address: IpAddr) -> Option<&'static str> {
+    static PARSED: LazyLock<Vec<(IpNet, &str)>> = LazyLock::new(|| {
+        let parsed = |(network, description): &(&str, &'static str)| {
+            (network.parse().expect("CLOSED holds networks"), *description)
+        };
+        CLOSED.iter().map(parsed).collect()
+    });
+    PARSED.iter().find(|(network, _)| network.contains(&address)).map(|(_, description)| *description)
+}
+
+/// The IPv4 address that is embedded in an IPv6 address.
+fn embedded(address: IpAddr) -> Option<IpAddr> {
+    let IpAddr::V6(address) = address else { return None };
+    let [first, second, third, fourth, fifth, sixth, seventh, eighth] = address.segments();
+    let of = |high: u16, low: u16| Some(Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into());
+    match (first, second, third, fourth, fifth, sixth) {
+        // Mapped, compatible and translated addresses (RFC 4291, 6052): the last 32 bits.
+        (0, 0, 0, 0, 0, 0 | 0xffff) if address != Ipv6Addr::LOCALHOST && !address.is_unspecified() => {
+            of(seventh, eighth)
+        }
+        (0, 0, 0, 0, 0xffff, 0) | (0x64, 0xff9b, 0, 0, 0, 0) => of(seventh, eighth),
+        // 6to4 (RFC 3056): the 32 bits after the prefix.
+        (0x2002, high, low, _, _, _) => of(high, low),
+        _ => None,
+    }
+}
+
+/// Resolves host names. Every connection resolves its name again, because the owner may change the addresses at any
+/// time.
+#[async_trait]
+pub trait NameResolver: Debug + Send + Sync {
+    /// All addresses of a host.
+    ///
+    /// # Errors
+    /// Fails if the host has no address or the lookup fails.
+    async fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>>;
+}
+
+/// The resolver of the operating system.
+#[derive(Debug)]
+pub struct SystemNames;
+
+#[async_trait]
+impl NameResolver for SystemNames {
+    async fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        Ok(tokio::net::lookup_host((host, 0)).await?.map(|address| address.ip()).collect())
+    }
+}
+
+/// Resolves names for connections, and leaves out the addresses that the policy closes.
+#[derive(Debug)]
+pub(super) struct GuardedResolver {
+    resolver: Arc<dyn NameResolver>,
+    lookups: ConcurrencyLimits<Option<GroupId>>,
+    pub(super) policy: NetworkPolicy,
+    /// The hosts of the environment's proxies, in lower case. The operator chose them, so the policy does not apply.
+    pub(super) proxies: HashSet<String>,
+}
+
+impl GuardedResolver {
+    pub(crate) fn new(resolver: Arc<dyn NameResolver>, policy: NetworkPolicy, proxies: HashSet<String>) -> Self {
+        Self { resolver, lookups: ConcurrencyLimits::new(LOOKUPS_MAX, LOOKUPS_OF_A_GROUP_MAX), policy, proxies }
+    }
+
+    async fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        let group = GROUP.try_with(|group| *group).ok().flatten();
+        let slot = self.lookups.take(&group).await;
+        let resolver = Arc::clone(&self.resolver);
+        let host = host.to_owned();
+        // A lookup cannot be cancelled, so its slot is held until it ends, even if the request has ended.
+        let lookup = tokio::spawn(async move {
+            let _slot = slot;
+            resolver.addresses(&host).await
+        });
+        lookup.await.map_err(io::Error::other)?
+    }
+
+    /// Checks the target of a request, as far as that is possible before its name is resolved.
+    ///
+    /// # Errors
+    /// If the target is closed.
+    pub(crate) async fn admit(&self, url: &Url) -> Result<(), ExchangeError> {
+        self.policy.check_url(url)?;
+        match url.host() {
+            // The name of a proxy is resolved without a check, for requests through the proxy. Requests to that host
+            // itself are checked here.
+            Some(Host::Domain(host)) if self.proxies.contains(host) => {
+                let addresses = self.addresses(host).await;
+                for address in addresses.map_err(|error| ExchangeError::Connection(Unresolved(error).to_string()))? {
+                    self.policy.check(address)?;
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The networks that a request may reach if the response of another server led to it: public ones, and the opened
+    /// ones that the server is in. `target` includes whether a proxy resolves the name.
+    ///
+    /// # Errors
+    /// If the target is in none of them, or its name does not resolve. A connection to it could exist from an earlier
+    /// request.
+    pub(super) async fn reach(
+        &self,
+        referred_by: ReferredBy,
+        target: (&Url, bool),
+    ) -> Result<NetworkReach, ExchangeError> {
+        let server = referred_by.0.map(|address| address.to_canonical());
+        let contains_server = |network: &&IpNet| server.is_some_and(|address| network.contains(&address));
+        let reach = NetworkReach::Within(self.policy.opened().iter().filter(contains_server).copied().collect());
+        let policy = reach.policy(&self.policy);
+        policy.check_url(target.0).map_err(ForbiddenAddress::led)?;
+        if !self.policy.opened().is_empty() {
+            let addresses = self
+                .resolve_url(target)
+                .await
+                .map_err(|error| ExchangeError::Connection(Unresolved(error).to_string()))?;
+            allowed(&policy, addresses).map_err(ForbiddenAddress::led)?;
+        }
+        Ok(reach)
+    }
+
+    /// The addresses of a URL, as far as the gateway can resolve them.
+    async fn resolve_url(&self, (url, is_proxied): (&Url, bool)) -> io::Result<Vec<IpAddr>> {
+        let addresses = match url.host() {
+            Some(Host::Ipv4(address)) => vec![address.into()],
+            Some(Host::Ipv6(address)) => vec![address.into()],
+            Some(Host::Domain(host)) if !is_proxied => self.addresses(host).await?,
+            Some(Host::Domain(_)) | None => Vec::new(),
+        };
+        Ok(addresses.into_iter().map(|address| address.to_canonical()).collect())
+    }
+
+    /// Checks whether a new upstream may have this URL, as its name resolves now.
+    ///
+    /// # Errors
+    /// If all addresses of the name are closed.
+    pub(crate) async fn check_address(&self, url: &Url, is_proxied: bool) -> Result<(), ForbiddenAddress> {
+        self.policy.check_url(url)?;
+        let Some(Host::Domain(host)) = url.host().filter(|_| !is_proxied) else { return Ok(()) };
+        let addresses = tokio::time::timeout(limits::UPSTREAM_CONNECT_TIMEOUT, self.addresses(host)).await;
+        let Ok(Ok(addresses)) = addresses else { return Ok(()) };
+        allowed(&self.policy, addresses).map(drop)
+    }
+
+    /// Whether the connection error for this URL would reveal something about an opened network. The error for a public
+    /// address does not. A name that does not resolve counts as internal; otherwise, internal names could be found by
+    /// trying. Behind a proxy, the error names the proxy, and the address is unknown.
+    pub(crate) async fn reveals_network(&self, url: &Url, is_proxied: bool) -> bool {
+        if is_proxied || self.policy.opened().is_empty() {
+            return is_proxied;
+        }
+        let addresses = tokio::time::timeout(limits::UPSTREAM_CONNECT_TIMEOUT, self.resolve_url((url, false))).await;
+        let addresses = addresses.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
+        let public = NetworkPolicy::default();
+        addresses.is_empty() || addresses.iter().any(|address| public.check(*address).is_err())
+    }
+}
+
+/// The resolver as reqwest uses it.
+pub(super) struct SharedResolver(pub(super) Arc<GuardedResolver>);
+
+impl Resolve for SharedResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let host = name.as_str().to_owned();
+        let resolver = Arc::clone(&self.0);
+        let is_proxy = resolver.proxies.contains(&host.to_ascii_lowercase());
+        let policy = (!is_proxy).then(|| NetworkReach::of_caller().policy(&resolver.policy));
+        let group = GROUP.try_with(|group| *group).ok().flatten();
+        Box::pin(async move {
+            let addresses = on_behalf_of(group, resolver.addresses(&host)).await.map_err(Unresolved)?;
+            let open = if let Some(policy) = policy { allowed(&policy, addresses)? } else { addresses };
+            // The connector adds the port of the URL.
+            Ok(Box::new(open.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
+        })
+    }
+}
+
+/// The addresses that may be connected to. Fails only if all of them are closed.
+fn allowed(policy: &NetworkPolicy, addresses: Vec<IpAddr>) -> Result<Vec<IpAddr>, ForbiddenAddress> {
+    let mut forbidden = None;
+    let mut open = Vec::with_capacity(addresses.len());
+    for address in addresses {
+        match policy.check(address) {
+            Ok(()) => open.push(address),
+            Err(error) => forbidden = Some(error),
+        }
+    }
+    match forbidden {
+        Some(error) if open.is_empty() => Err(error),
+        _ => Ok(open),
+    }
+}
+
+#[cfg(test)]
+#[path = "private_addresses_tests.rs"]
+mod tests;

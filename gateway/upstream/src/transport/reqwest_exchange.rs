@@ -1,0 +1,318 @@
+//! The production transport: reqwest with connection pools, TLS by `roadstead_https`, proxies from the environment.
+//!
+//! Each request uses the client for the origin of its URL, also after a redirect. Blobs use HTTP/1.1 unless an origin
+//! is configured otherwise. Each download then has a connection, and thereby a TCP window, of its own, whereas HTTP/2
+//! would send all downloads from a host through one.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::future::ready;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, USER_AGENT};
+use http::{HeaderValue, Version};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_https::Proxies;
+use roadstead_proto::configuration::upstream::UpstreamUrl;
+use roadstead_proto::limits;
+use url::{Host, Url};
+
+use super::connection_settings::{Certificates, ConnectionSettings, HttpVersion, Transport};
+use super::error::{chain, connection_error, exchange_error};
+use super::ipv6_tunnel::{TunnelClient, tunnel_client};
+use super::private_addresses::{
+    GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, on_behalf_of,
+};
+
+/// How long an unused connection to an upstream is kept. Common load balancers close theirs after 60 s. The gateway
+/// closes first, because a request on a connection that is just being closed fails.
+const UPSTREAM_CONNECTION_IDLE: Duration = Duration::from_secs(50);
+/// Unused connections kept per upstream host: several times as many as one node's pull opens at once.
+const UPSTREAM_CONNECTIONS_IDLE_MAX: usize = 32;
+/// Flow control window of an HTTP/2 response. With a latency of 80 ms, 8 MiB allow 100 MB/s and the protocol's 64 KiB
+/// 0.8 MB/s. The window is fixed, not adaptive, because it also limits memory.
+const UPSTREAM_HTTP2_STREAM_WINDOW: u32 = 8 * 1024 * 1024;
+/// Flow control window of a whole HTTP/2 connection; an origin has one.
+const UPSTREAM_HTTP2_CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
+/// Interval of pings on an HTTP/2 connection with outstanding responses. All requests to a host share the connection,
+/// so a dead one (a NAT forgot it) would block them all. With the next constant, less than
+/// `limits::UPSTREAM_HEADER_TIMEOUT`.
+const UPSTREAM_HTTP2_PING_EVERY: Duration = Duration::from_secs(10);
+/// How long a ping may stay unanswered while nothing else arrives.
+const UPSTREAM_HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(5);
+const AGENT: &str = concat!("roadstead/", env!("CARGO_PKG_VERSION"));
+
+/// Sends HTTP requests with reqwest. Follows no redirects, which the upstream client handles.
+#[derive(Clone)]
+pub struct ReqwestExchange {
+    default_clients: Clients,
+    kept_origins: Arc<Mutex<KeptOrigins>>,
+    /// By host, as URLs write it, and port. Never changed, so it is read without a lock.
+    by_host: HashMap<String, Vec<(u16, Clients)>>,
+    resolver: Arc<GuardedResolver>,
+    transport: Arc<Transport>,
+    by_ca: Arc<Mutex<ClientsByCa>>,
+}
+
+impl fmt::Debug for ReqwestExchange {
+    // Clients contain keys.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReqwestExchange").field("hosts", &self.by_host.keys()).finish_non_exhaustive()
+    }
+}
+
+/// The transport could not be set up.
+#[derive(Debug, thiserror::Error)]
+#[error("the HTTP client for upstreams cannot be set up: {0}")]
+pub struct TransportError(String);
+
+/// The clients for origins with the same settings. Each has a connection pool that keeps origins apart.
+#[derive(Clone)]
+struct Clients {
+    small: reqwest::Client,
+    bulk: reqwest::Client,
+    ipv6_tunnel: Option<TunnelClient>,
+}
+
+/// The origins whose idle connections are kept, and when each was last used. Redirects can lead to any number of
+/// origins.
+#[derive(Default)]
+struct KeptOrigins(HashMap<(String, u16), Instant>);
+
+/// More than a fleet uses within [`UPSTREAM_CONNECTION_IDLE`]: each registry has some hosts for tokens and blobs.
+const ORIGINS_MAX: usize = 128;
+
+/// The clients for upstreams with certificate authorities of their own: by these, and by the index of the origin's settings.
+type ClientsByCa = HashMap<(Arc<str>, Option<usize>), Clients>;
+
+/// More than there are private authorities behind a gateway.
+const CLIENTS_BY_CA_MAX: usize = 128;
+
+impl KeptOrigins {
+    /// Whether the connection to this origin may be kept after a request.
+    fn keeps(&mut self, url: &Url, now: Instant) -> bool {
+        let origin = (url.host_str().unwrap_or_default().to_owned(), url.port_or_known_default().unwrap_or_default());
+        if self.0.len() >= ORIGINS_MAX && !self.0.contains_key(&origin) {
+            self.0.retain(|_, used| now.duration_since(*used) < UPSTREAM_CONNECTION_IDLE);
+        }
+        let is_kept = self.0.len() < ORIGINS_MAX || self.0.contains_key(&origin);
+        if is_kept {
+            self.0.insert(origin, now);
+        }
+        is_kept
+    }
+}
+
+impl ReqwestExchange {
+    /// Creates the clients for origins with settings of their own and for all others.
+    pub fn new(transport: &Transport) -> Result<Self, TransportError> {
+        Self::resolving(transport, Arc::new(SystemNames))
+    }
+
+    /// Like [`Self::new`], with this name resolver.
+    pub fn resolving(transport: &Transport, names: Arc<dyn NameResolver>) -> Result<Self, TransportError> {
+        let proxies = [&Proxies::of_process().https, &Proxies::of_process().http].into_iter().flatten();
+        let proxies = proxies.filter_map(|proxy| proxy.target.uri().host()).map(str::to_owned).collect();
+        let resolver = Arc::new(GuardedResolver::new(names, transport.network.clone(), proxies));
+        let default_settings = ConnectionSettings::default();
+        let mut built = vec![(&default_settings, Clients::new(transport, &default_settings, &resolver)?)];
+        let mut by_host: HashMap<String, Vec<(u16, Clients)>> = HashMap::new();
+        for connection in &transport.connections {
+            let settings = &connection.settings;
+            let clients = match built.iter().find(|(other, _)| *other == settings) {
+                Some((_, clients)) => clients.clone(),
+                None => {
+                    let clients = Clients::new(transport, settings, &resolver)?;
+                    built.push((settings, clients.clone()));
+                    clients
+                }
+            };
+            let ports = by_host.entry(connection.host.name().to_owned()).or_default();
+            ports.extend(connection.host.ports().map(|port| (port, clients.clone())));
+        }
+        let (_, default_clients) = built.swap_remove(0);
+        Ok(Self {
+            default_clients,
+            kept_origins: Arc::default(),
+            by_host,
+            resolver,
+            transport: Arc::new(transport.clone()),
+            by_ca: Arc::default(),
+        })
+    }
+
+    fn clients(&self, url: &Url) -> Option<&Clients> {
+        let ports = url.host_str().and_then(|host| self.by_host.get(host));
+        ports
+            .zip(url.port_or_known_default())
+            .and_then(|(ports, port)| ports.iter().find(|(other, _)| *other == port).map(|(_, clients)| clients))
+    }
+
+    /// The clients that trust the authorities of an upstream in addition. Created by its first request.
+    fn clients_with(&self, ca: Arc<str>, url: &Url) -> Result<Clients, TransportError> {
+        let mut by_ca = self.by_ca.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = &self.transport.connections;
+        let configured = connections.iter().position(|connection| connection.host.is_host_of(url));
+        let key = (ca, configured);
+        if let Some(clients) = by_ca.get(&key) {
+            return Ok(clients.clone());
+        }
+        let mut settings =
+            configured.map_or_else(ConnectionSettings::default, |index| connections[index].settings.clone());
+        let added = Certificates::from_pem(key.0.as_bytes()).map_err(|error| TransportError(error.to_string()))?;
+        settings.authorities = Some(settings.authorities.map_or_else(|| added.clone(), |own| own.and(&added)));
+        let clients = Clients::new(&self.transport, &settings, &self.resolver)?;
+        // Settings change, and clients of former ones are not used again.
+        if by_ca.len() >= CLIENTS_BY_CA_MAX {
+            by_ca.clear();
+        }
+        by_ca.insert(key, clients.clone());
+        Ok(clients)
+    }
+}
+
+impl Clients {
+    fn new(
+        transport: &Transport,
+        settings: &ConnectionSettings,
+        resolver: &Arc<GuardedResolver>,
+    ) -> Result<Self, TransportError> {
+        let build = |http| client(transport, settings, http, resolver).map_err(|error| TransportError(chain(&error)));
+        let small = build(settings.http)?;
+        let bulk = if settings.http == HttpVersion::Auto { build(HttpVersion::Http1)? } else { small.clone() };
+        let ipv6_tunnel = Proxies::of_process().https.as_ref().map(|proxy| {
+            let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
+            let http = if settings.http == HttpVersion::Auto { HttpVersion::Http1 } else { settings.http };
+            let mut builder = hyper_util::client::legacy::Builder::new(TokioExecutor::new());
+            builder.pool_timer(TokioTimer::new()).pool_idle_timeout(UPSTREAM_CONNECTION_IDLE);
+            tunnel_client(&builder, proxy, roadstead_https::tls_config(authorities, settings.identity.as_ref(), http))
+        });
+        Ok(Self { small, bulk, ipv6_tunnel })
+    }
+}
+
+fn client(
+    transport: &Transport,
+    settings: &ConnectionSettings,
+    http: HttpVersion,
+    resolver: &Arc<GuardedResolver>,
+) -> Result<reqwest::Client, reqwest::Error> {
+    let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
+    roadstead_https::client_builder(authorities, settings.identity.as_ref(), http)
+        .redirect(reqwest::redirect::Policy::none())
+        .dns_resolver(Arc::new(SharedResolver(Arc::clone(resolver))))
+        .connect_timeout(limits::UPSTREAM_CONNECT_TIMEOUT)
+        .pool_idle_timeout(UPSTREAM_CONNECTION_IDLE)
+        .pool_max_idle_per_host(UPSTREAM_CONNECTIONS_IDLE_MAX)
+        .tcp_nodelay(true)
+        .http2_initial_stream_window_size(UPSTREAM_HTTP2_STREAM_WINDOW)
+        .http2_initial_connection_window_size(UPSTREAM_HTTP2_CONNECTION_WINDOW)
+        .http2_keep_alive_interval(UPSTREAM_HTTP2_PING_EVERY)
+        .http2_keep_alive_timeout(UPSTREAM_HTTP2_PING_TIMEOUT)
+        .user_agent(AGENT)
+        .build()
+}
+
+/// A body without a length ends with the connection. Some servers close it without the alert of TLS, and Go accepts that. A
+/// truncated body is noticed by its digest or its JSON, as it is without TLS.
+fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Result<Bytes, ExchangeError>> {
+    let has_end = response.version() > Version::HTTP_11
+        || [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
+    let chunks = response.bytes_stream().take_while(move |chunk| {
+        ready(has_end || !chunk.as_ref().is_err_and(|error| chain(error).contains("without sending TLS close_notify")))
+    });
+    futures::stream::try_unfold(chunks, move |mut chunks| async move {
+        let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::Timeout(idle))?;
+        Ok(next.map_err(|error| exchange_error(error, idle, None))?.map(|chunk| (chunk, chunks)))
+    })
+}
+
+#[async_trait]
+impl HttpExchange for ReqwestExchange {
+    async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
+        let url = url.api("");
+        // Behind a proxy, the proxy resolves names.
+        let is_proxied = Proxies::of_process().for_url(&url).is_some();
+        self.resolver.check_address(&url, is_proxied).await
+    }
+
+    async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
+        let url = url.api("");
+        self.resolver.reveals_network(&url, Proxies::of_process().for_url(&url).is_some()).await
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        on_behalf_of(request.group, self.exchange(request)).await
+    }
+}
+
+impl ReqwestExchange {
+    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        let HttpRequest { method, url, mut headers, body: content, timeout, bulk, referred_by, group, ca } = request;
+        self.resolver.admit(&url).await?;
+        if let Some(group) = group.filter(|group| self.transport.connections.iter().any(|to| to.refuses(&url, *group)))
+        {
+            let remedy = "see client_certificate_groups in its [[upstream_connection]]";
+            return Err(ExchangeError::Connection(format!("group {group} may not use this host ({remedy})")));
+        }
+        let proxy = Proxies::of_process().for_url(&url);
+        let reach = match referred_by {
+            None => NetworkReach::of_caller(),
+            Some(referred_by) => self.resolver.reach(referred_by, (&url, proxy.is_some())).await?,
+        };
+        let configured = self.clients(&url);
+        // Poisoning is ignored: no critical section leaves an inconsistent value.
+        let is_kept = || self.kept_origins.lock().unwrap_or_else(PoisonError::into_inner).keeps(&url, Instant::now());
+        let is_kept = configured.is_some() || is_kept();
+        let with_ca = ca.map(|ca| self.clients_with(ca, &url)).transpose();
+        let with_ca = with_ca.map_err(|error| ExchangeError::Connection(error.to_string()))?;
+        let clients = with_ca.as_ref().or(configured).unwrap_or(&self.default_clients);
+        let client = if bulk || !is_kept { &clients.bulk } else { &clients.small };
+        if !is_kept {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        let mut request = client.request(method, url.clone()).headers(headers);
+        if let Some(content) = content {
+            request = request.body(content);
+        }
+        let needs_tunnel = proxy.is_some() && url.scheme() == "https" && matches!(url.host(), Some(Host::Ipv6(_)));
+        let sent = async {
+            let failed = |error| exchange_error(error, timeout, proxy);
+            let Some(tunnel) = clients.ipv6_tunnel.as_ref().filter(|_| needs_tunnel) else {
+                return request.send().await.map_err(failed);
+            };
+            let request = request.header(USER_AGENT, AGENT).build().and_then(TryInto::try_into).map_err(failed)?;
+            let response = tunnel.request(request).await.map_err(|error| connection_error(&error, true, proxy))?;
+            Ok(response.map(reqwest::Body::wrap).into())
+        };
+        let response =
+            tokio::time::timeout(timeout, reach.limit(sent)).await.map_err(|_| ExchangeError::Timeout(timeout))??;
+        let status = response.status();
+        let headers = response.headers().clone();
+        let remote = response.remote_addr().filter(|_| proxy.is_none()).map(|address| address.ip());
+        Ok(HttpResponse { status, headers, remote, body: body(response, self.transport.idle_timeout).boxed() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_to_a_limited_number_of_origins_are_kept() {
+        let mut origins = KeptOrigins::default();
+        let began = Instant::now();
+        let url = |port| Url::parse(&format!("http://cdn.example:{port}/")).unwrap();
+        assert!((1000..1000 + ORIGINS_MAX).all(|port| origins.keeps(&url(port), began)));
+        assert!(!origins.keeps(&url(1), began) && origins.keeps(&url(1000), began));
+        assert!(
+            origins.keeps(&url(1), began + UPSTREAM_CONNECTION_IDLE),
+            "the idle connections of the others are closed by then"
+        );
+    }
+}

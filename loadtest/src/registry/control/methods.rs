@@ -1,0 +1,122 @@
+//! How a test changes and observes a registry.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::index::Bundle;
+use crate::registry::repositories::Repositories;
+use crate::registry::{Auth, Bandwidth, Counters, Fault, LoggedRequest, Redirect, Server};
+
+/// How long [`Server::wait_for`] waits before it panics. A panic with the counters explains more than a hanging test.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Server {
+    /// Puts an image, an index or a bare manifest into a repository and points the tag at it.
+    pub fn push(&self, repository: &str, tag: &str, bundle: impl Into<Bundle>) {
+        let bundle = bundle.into();
+        self.repositories.write().expect("the lock is not poisoned").push(repository, tag, bundle);
+    }
+
+    /// Points the tag at a manifest that the repository already has.
+    ///
+    /// # Panics
+    ///
+    /// When the repository has no such manifest.
+    pub fn retag(&self, repository: &str, tag: &str, digest: &str) {
+        let exists = self.repositories.write().expect("the lock is not poisoned").retag(repository, tag, digest);
+        assert!(exists, "{repository} has no manifest {digest}");
+    }
+
+    /// Removes a tag, a manifest with its tags, or a blob from a repository.
+    ///
+    /// # Panics
+    ///
+    /// When the repository does not have it.
+    pub fn remove(&self, repository: &str, reference: &str) {
+        let exists = self.repositories.write().expect("the lock is not poisoned").remove(repository, reference);
+        assert!(exists, "{repository} has no {reference}");
+    }
+
+    /// Removes all repositories.
+    pub fn clear(&self) {
+        *self.repositories.write().expect("the lock is not poisoned") = Repositories::default();
+    }
+
+    /// The counters since the start or the last reset.
+    pub fn counters(&self) -> Counters {
+        self.counters.snapshot()
+    }
+
+    /// Resets all counters to zero, except for requests in flight.
+    pub fn reset_counters(&self) {
+        self.counters.reset();
+    }
+
+    /// Logs every request from now on.
+    pub fn start_request_log(&self) {
+        self.request_log.begin();
+    }
+
+    /// The requests logged since [`start_request_log`](Self::start_request_log), in order of arrival.
+    pub fn request_log(&self) -> Vec<LoggedRequest> {
+        self.request_log.requests()
+    }
+
+    /// Waits until the counters satisfy the condition, and returns them.
+    ///
+    /// # Panics
+    ///
+    /// When that takes more than 60 seconds; the message contains the counters.
+    pub async fn wait_for(&self, condition: impl FnMut(&Counters) -> bool) -> Counters {
+        let mut counters = self.counters.subscribe();
+        match timeout(WAIT_TIMEOUT, counters.wait_for(condition)).await {
+            Ok(counters) => counters.expect("the server holds the sender").clone(),
+            Err(_) => {
+                panic!("the counters did not reach the expected state within {WAIT_TIMEOUT:?}: {:#?}", self.counters())
+            }
+        }
+    }
+
+    /// Replaces all faults. Their counts start at zero. Requests that have already arrived keep the old faults.
+    pub fn set_faults(&self, faults: impl IntoIterator<Item = Fault>) {
+        self.faults.set(faults.into_iter().collect());
+    }
+
+    /// Adds a fault to the active ones.
+    pub fn add_fault(&self, fault: Fault) {
+        self.faults.add(fault);
+    }
+
+    /// The active faults, each with the number of requests that matched it so far, including the skipped ones.
+    pub fn faults(&self) -> Vec<(Fault, u64)> {
+        self.faults.list()
+    }
+
+    /// Changes how fast bodies are sent, including those in progress.
+    pub fn set_bandwidth(&self, bandwidth: Bandwidth) {
+        self.bandwidth.set(bandwidth);
+    }
+
+    /// Changes whether blobs are answered with a redirect.
+    pub fn set_redirect(&self, redirect: Option<Redirect>) {
+        *self.redirect.write().expect("the lock is not poisoned") = redirect;
+    }
+
+    /// Expires all redirect addresses issued so far; they answer 403.
+    pub fn expire_redirects(&self) {
+        self.signature.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Changes how clients authenticate.
+    pub fn set_auth(&self, auth: Auth) {
+        *self.auth.write().expect("the lock is not poisoned") = Arc::new(auth);
+    }
+
+    /// Revokes all tokens issued so far.
+    pub fn revoke_tokens(&self) {
+        self.tokens.revoke_all();
+    }
+}

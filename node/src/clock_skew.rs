@@ -1,0 +1,70 @@
+//! Finds the nodes and gateways whose clock differs from that of this node.
+//!
+//! Members send their time with each response, and gateways with each keep-alive. The leader reports the differences, and corrects
+//! nothing: its own clock gives each command its time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use roadstead_proto::clock::{Clock, ClockReading};
+use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp, WrongClock};
+
+/// How long a reading counts. Members and gateways send one at least every second.
+const READING_VALIDITY: Duration = Duration::from_secs(3);
+
+pub(crate) struct ClockSkew {
+    node_id: u64,
+    clock: Arc<dyn Clock>,
+    /// By the owner of the clock.
+    readings: Mutex<BTreeMap<String, ClockReading>>,
+}
+
+impl ClockSkew {
+    pub(crate) fn new(node_id: u64, clock: Arc<dyn Clock>) -> Self {
+        Self { node_id, clock, readings: Mutex::default() }
+    }
+
+    /// Records the time that another node or a gateway has just sent.
+    pub(crate) fn record(&self, owner: String, shown: Timestamp) {
+        self.readings().insert(owner, ClockReading { shown, at: self.clock.monotonic() });
+    }
+
+    fn readings(&self) -> MutexGuard<'_, BTreeMap<String, ClockReading>> {
+        let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.clock.monotonic();
+        readings.retain(|_, reading| now.since(reading.at) < READING_VALIDITY);
+        readings
+    }
+
+    pub(crate) fn wrong_clocks(&self) -> Vec<WrongClock> {
+        let own = self.clock.now();
+        let compare = |(owner, reading): (&String, &ClockReading)| {
+            let shown = reading.continued(self.clock.monotonic());
+            let is_wrong = shown.distance(own) > CLOCK_TOLERANCE;
+            is_wrong.then(|| WrongClock::new((owner.clone(), shown), (format!("node {}", self.node_id), own)))
+        };
+        self.readings().iter().filter_map(compare).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::clock::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn a_clock_that_differs_is_reported_while_its_owner_sends_readings() {
+        const NOW: Timestamp = Timestamp(1_000_000_000);
+        let clock = Arc::new(ManualClock::at(NOW));
+        let skew = ClockSkew::new(1, Arc::clone(&clock) as _);
+        skew.record("node 2".to_owned(), NOW.after(CLOCK_TOLERANCE));
+        skew.record("gateway a".to_owned(), NOW.after(Duration::from_secs(3 * 3600)));
+        clock.advance(Duration::from_secs(1));
+        let reported: Vec<_> = skew.wrong_clocks().iter().map(ToString::to_string).collect();
+        assert_eq!(reported, ["the clock of gateway a is 3 hours ahead of that of node 1"]);
+        clock.advance(READING_VALIDITY);
+        assert_eq!(skew.wrong_clocks(), []);
+    }
+}

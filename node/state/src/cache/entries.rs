@@ -1,0 +1,420 @@
+//! Cache entries: locations, content access, tags, routes, descriptors, usage.
+
+use roadstead_proto::cache::entry::{
+    Absence, BlobLocation, ContentAccess, ContentKind, EntryRef, Route, TagEntry, TagKey, Touch, Usage,
+};
+use roadstead_proto::cache::lease::{AccessByHead, Completion, FetchedContent, LeaseKey, TagVerdict};
+use roadstead_proto::configuration::registry::{Link, RegionId, UpstreamId};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::epoch::{Epoch, Revision};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::{Changed, CompletionResult, Outcome};
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::row::{Children, Indexed, LastUse, Purge};
+use roadstead_proto::time::Timestamp;
+
+use super::entry_index::{self, IndexPosition};
+use super::images::{self, RepositoryImages};
+use super::last_used;
+use crate::configuration::links;
+use crate::leases::{end_lease, was_raised_since};
+use crate::rows::{load, store};
+use crate::stored::{objects, references};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context, read};
+
+pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
+    let lease = read::lease(context.rows, &completion.key)?;
+    end_lease(context, &completion.key, completion.token)?;
+    let id = completion.entry.upstream;
+    let Some(upstream) = load::<Upstream>(context.rows, Table::Upstreams, &id_key(id.0))? else {
+        return discard(context, completion);
+    };
+    if is_outdated(context, &upstream, &completion.entry, completion.began)? {
+        return discard(context, completion);
+    }
+    let location = match &completion.fetched {
+        None => None,
+        Some(fetched) => {
+            let by_digest = digest_entry(&completion.entry, fetched.object.digest);
+            // Recorded now, the content would count as delivered with the new password, and be shared with other users of that.
+            let has_earlier_password = match &completion.key {
+                LeaseKey::Blob { source, .. } => {
+                    upstream.settings.is_rotated() && source.credential != upstream.source().credential
+                }
+                LeaseKey::Manifest(_) => {
+                    lease.is_some_and(|lease| upstream.settings.was_rotated_after(lease.acquired_at))
+                }
+            };
+            if has_earlier_password || is_outdated(context, &upstream, &by_digest, completion.began)? {
+                return discard(context, completion);
+            }
+            if fetched.copied {
+                // Content access may have been removed since the copy began. Then no entry refers to the copied object.
+                if read::content_access(context.rows, &upstream, &by_digest.repository, &fetched.object.digest)?
+                    .is_none()
+                {
+                    return discard(context, completion);
+                }
+                Some(objects::record(context, fetched, fetched.is_prefetched)?)
+            } else {
+                Some(record_fetched(context, &upstream, &by_digest, fetched)?)
+            }
+        }
+    };
+    if let (Some(verdict), Reference::Tag(tag)) = (&completion.tag, &completion.entry.reference) {
+        record_tag(context, &upstream, &completion.entry, tag, verdict)?;
+    }
+    Ok(Outcome::Completed(CompletionResult::Live(location)))
+}
+
+/// The result came too late: nothing is recorded, and the object is retired.
+fn discard(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
+    if let Some(fetched) = &completion.fetched {
+        objects::retire_unless_live(context, &fetched.region, fetched.object, fetched.size)?;
+    }
+    Ok(Outcome::Completed(CompletionResult::Outdated))
+}
+
+/// Whether the upstream changed, or the entry was purged, after the work began.
+fn is_outdated(
+    context: &Context<'_>,
+    upstream: &Upstream,
+    entry: &EntryRef,
+    began: Revision,
+) -> Result<bool, ApplyError> {
+    let purge: Option<Purge> = load(context.rows, Table::Purges, &table::entry_key(entry))?;
+    let purged = purge.map(|purge| purge.epoch).unwrap_or_default().max(context.counters.last_swept_purge);
+    Ok(was_raised_since(upstream.epoch.max(purged), began))
+}
+
+pub(crate) fn digest_entry(entry: &EntryRef, digest: Digest) -> EntryRef {
+    EntryRef { upstream: entry.upstream, repository: entry.repository.clone(), reference: Reference::Digest(digest) }
+}
+
+fn record_fetched(
+    context: &mut Context<'_>,
+    upstream: &Upstream,
+    entry: &EntryRef,
+    fetched: &FetchedContent,
+) -> Result<BlobLocation, ApplyError> {
+    let now = context.counters.now;
+    let digest = fetched.object.digest;
+    references::add(context, upstream.id, &entry.repository, &digest)?;
+    // A client may have read it through another gateway, which reported that earlier.
+    let is_unread = fetched.is_prefetched && context.rows.get(Table::Usage, &table::entry_key(entry))?.is_none();
+    let location = objects::record(context, fetched, is_unread)?;
+    let key = table::content_key(upstream.id, &entry.repository, &digest);
+    let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
+    let access = fetched.access(before.as_ref(), upstream.epoch, now);
+    store(context.rows, Table::ContentAccess, &key, &access)?;
+    let descriptors = u32::try_from(fetched.children.len()).unwrap_or(u32::MAX);
+    let group = fetched.group;
+    entry_index::entry_recorded(
+        context,
+        entry,
+        Indexed { kind: access.kind, descriptors, other_group: entry_index::other_group(upstream, group) },
+        before.as_ref().map(IndexPosition::from),
+        IndexPosition::from(&access),
+    )?;
+    let origin = table::digest_origin_key(&upstream.settings.url.base(), &digest);
+    store(context.rows, Table::DigestOrigins, &origin, &LastUse { at: now })?;
+    for child in &fetched.children {
+        let key = table::content_key(upstream.id, &entry.repository, &child.digest);
+        store(context.rows, Table::Descriptors, &key, child)?;
+    }
+    if fetched.kind == ContentKind::Manifest {
+        let children = Children(fetched.children.iter().map(|child| child.digest).collect());
+        store(context.rows, Table::Children, &key, &children)?;
+        last_used::record_fetched(context, &fetched.region, group, entry, digest)?;
+    }
+    last_used::add_group(context, entry, group, true)?;
+    Ok(location)
+}
+
+fn record_tag(
+    context: &mut Context<'_>,
+    upstream: &Upstream,
+    entry: &EntryRef,
+    tag: &Tag,
+    verdict: &TagVerdict,
+) -> Result<(), ApplyError> {
+    let now = context.counters.now;
+    let key = table::tag_key(upstream.id, &entry.repository, tag);
+    let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
+    let position = before.as_ref().map(IndexPosition::from);
+    let current = before.filter(|tag| tag.upstream_epoch == upstream.epoch);
+    match verdict {
+        TagVerdict::NotHere { forbidden, registry } => {
+            if let Some(registry) = *registry {
+                record_absence(
+                    context,
+                    upstream,
+                    TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() },
+                )?;
+            }
+            if let Some(mut tag_entry) = current {
+                // With time zero, the copy is past any period in which it could be served.
+                let since =
+                    if *forbidden { Timestamp(0) } else { tag_entry.gone_since.map_or(now, |since| since.min(now)) };
+                tag_entry.checked_at = now;
+                if tag_entry.gone_since.replace(since) != Some(since) {
+                    context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
+                }
+                store(context.rows, Table::Tags, &key, &tag_entry)?;
+            } else if tag.subject().is_some() {
+                store(context.rows, Table::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
+            }
+        }
+        TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
+            let checked_at = now.before(*age);
+            // A result that is recorded late must not replace a newer one. A time in the future is wrong, and not newer.
+            if !age.is_zero()
+                && current.as_ref().is_some_and(|current| (checked_at..=now).contains(&current.checked_at))
+            {
+                return Ok(());
+            }
+            let moved = current.as_ref().is_none_or(|tag| tag.digest != *digest);
+            let confirmed = TagEntry::confirmed(current.as_ref(), *digest, upstream.epoch, now);
+            let tag_entry = TagEntry { checked_at, upstream_etag: upstream_etag.clone(), ..confirmed };
+            store(context.rows, Table::Tags, &key, &tag_entry)?;
+            context.rows.delete(Table::MissingSignatures, &key)?;
+            if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
+                context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
+            }
+            last_used::add_group(context, entry, *group, true)?;
+            let row = Indexed {
+                kind: ContentKind::Manifest,
+                descriptors: 0,
+                other_group: entry_index::other_group(upstream, *group),
+            };
+            entry_index::entry_recorded(context, entry, row, position, IndexPosition::from(&tag_entry))?;
+            if let Some(registry) = *registry {
+                let route_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
+                let key = table::route_key(&route_key);
+                let route: Option<Route> = load(context.rows, Table::Routes, &key)?;
+                let absences =
+                    route.filter(|route| route.routing == *routing).map(|route| route.not_here).unwrap_or_default();
+                let absence = |id: &UpstreamId| {
+                    let times =
+                        absences.iter().find(|absence| absence.upstream == *id).map_or(0, |absence| absence.times);
+                    Absence { upstream: *id, asked_at: checked_at, times: times.saturating_add(1) }
+                };
+                let not_here = not_here.iter().map(absence).collect();
+                store(
+                    context.rows,
+                    Table::Routes,
+                    &key,
+                    &Route { upstream: upstream.id, not_here, routing: *routing },
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Route) -> Result<Outcome, ApplyError> {
+    if context.rows.get(Table::Tags, &table::tag_key(route.upstream, &key.repository, &key.tag))?.is_some() {
+        store(context.rows, Table::Routes, &table::route_key(key), route)?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Records a further negative answer of an upstream for a tag.
+fn record_absence(context: &mut Context<'_>, upstream: &Upstream, tag_key: TagKey) -> Result<(), ApplyError> {
+    let key = table::route_key(&tag_key);
+    let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? else { return Ok(()) };
+    if let Some(absence) = route.not_here.iter_mut().find(|absence| absence.upstream == upstream.id) {
+        absence.asked_at = context.counters.now;
+        absence.times = absence.times.saturating_add(1);
+        store(context.rows, Table::Routes, &key, &route)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn record_access_by_head(
+    context: &mut Context<'_>,
+    confirmed: &AccessByHead,
+) -> Result<Outcome, ApplyError> {
+    let EntryRef { upstream: id, repository, reference } = &confirmed.entry;
+    let upstream: Upstream = load(context.rows, Table::Upstreams, &id_key(id.0))?.ok_or(Refusal::NoUpstream(*id))?;
+    if upstream.epoch != confirmed.upstream_epoch || is_outdated(context, &upstream, &confirmed.entry, confirmed.began)?
+    {
+        return Err(Refusal::EpochChanged.into());
+    }
+    let digest = reference.digest().ok_or(Refusal::NotFetched)?;
+    let location = read::location(context.rows, digest, &confirmed.region)?.ok_or(Refusal::NotFetched)?;
+    if !read::fetched(context.rows, &upstream.settings.url.base(), digest)? {
+        return Err(Refusal::NotFetched.into());
+    }
+    let access = ContentAccess {
+        size: location.size,
+        media_type: confirmed.media_type.clone(),
+        kind: confirmed.kind,
+        sha1: None,
+        created_at: context.counters.now,
+        upstream_epoch: upstream.epoch,
+    };
+    let key = table::content_key(*id, repository, digest);
+    let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
+    store(context.rows, Table::ContentAccess, &key, &access)?;
+    references::add(context, *id, repository, digest)?;
+    last_used::add_group(context, &confirmed.entry, confirmed.group, true)?;
+    entry_index::entry_recorded(
+        context,
+        &confirmed.entry,
+        Indexed {
+            kind: access.kind,
+            descriptors: 0,
+            other_group: entry_index::other_group(&upstream, confirmed.group),
+        },
+        before.as_ref().map(IndexPosition::from),
+        IndexPosition::from(&access),
+    )?;
+    Ok(Outcome::Done)
+}
+
+/// What the removal of an entry did.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Removed {
+    /// The size of its content; zero for a tag.
+    pub(crate) bytes: u64,
+    /// The number of entries that were examined. A command removes entries until these are too many.
+    pub(crate) examined: usize,
+}
+
+/// Removes an entry and the rows that only belong to it.
+pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Removed, ApplyError> {
+    let mut examined = 1;
+    let (position, bytes) = match &entry.reference {
+        Reference::Tag(tag) => {
+            let key = table::tag_key(entry.upstream, &entry.repository, tag);
+            let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
+            context.rows.delete(Table::Tags, &key)?;
+            remove_routes(context, entry, tag, links)?;
+            (before.as_ref().map(IndexPosition::from), 0)
+        }
+        Reference::Digest(digest) => {
+            let key = table::content_key(entry.upstream, &entry.repository, digest);
+            let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
+            context.rows.delete(Table::ContentAccess, &key)?;
+            context.rows.delete(Table::Descriptors, &key)?;
+            examined += remove_children(context, entry, &key)?;
+            references::remove(context, entry.upstream, &entry.repository, digest)?;
+            (before.as_ref().map(IndexPosition::from), before.map_or(0, |access| access.size))
+        }
+    };
+    if let Some(position) = position {
+        entry_index::remove(context, entry, position)?;
+    }
+    let key = table::entry_key(entry);
+    context.rows.delete(Table::Usage, &key)?;
+    context.rows.delete(Table::EntryUses, &key)?;
+    Ok(Removed { bytes, examined })
+}
+
+/// Removes the list of what a manifest names, with the rows of content that was never cached. Returns the length of the list.
+fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -> Result<usize, ApplyError> {
+    let Some(Children(children)) = load(context.rows, Table::Children, key)? else { return Ok(0) };
+    for child in &children {
+        let key = table::content_key(manifest.upstream, &manifest.repository, child);
+        if context.rows.get(Table::ContentAccess, &key)?.is_none() {
+            context.rows.delete(Table::Descriptors, &key)?;
+            context.rows.delete(Table::EntryUses, &table::entry_key(&digest_entry(manifest, *child)))?;
+        }
+    }
+    context.rows.delete(Table::Children, key)?;
+    Ok(children.len())
+}
+
+/// Whether an entry is a tag, or a manifest whose content is known.
+pub(crate) fn is_image(context: &Context<'_>, entry: &EntryRef) -> Result<bool, ApplyError> {
+    match &entry.reference {
+        Reference::Tag(_) => Ok(true),
+        Reference::Digest(digest) => Ok(last_used::children(context, entry, digest)?.is_some()),
+    }
+}
+
+/// Removes an entry. A tag or manifest goes with all content that no other image of its repository has.
+pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outcome, ApplyError> {
+    let links = links::all(context)?;
+    if is_image(context, entry)? {
+        let images = RepositoryImages::load(context, entry.upstream, &entry.repository, images::CONTENT_MAX)?;
+        let content = if images.is_cut { Vec::new() } else { images.content_only_of(&entry.reference) };
+        for digest in content {
+            remove(context, &digest_entry(entry, digest), &links)?;
+        }
+    }
+    remove(context, entry, &links)?;
+    let key = table::entry_key(entry);
+    store(
+        context.rows,
+        Table::Purges,
+        &key,
+        &Purge { epoch: Epoch::from(context.revision), at: context.counters.now },
+    )?;
+    context.changed(Changed::Purged(entry.clone()));
+    Ok(Outcome::Done)
+}
+
+/// Removes the routes of registries to a tag of this upstream. Upstreams with a lower priority may then deliver the tag.
+fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: &[Link]) -> Result<(), ApplyError> {
+    for link in links.iter().filter(|link| link.upstream == entry.upstream) {
+        let tag_key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
+        let key = table::route_key(&tag_key);
+        let route: Option<Route> = load(context.rows, Table::Routes, &key)?;
+        if route.is_some_and(|route| route.upstream == entry.upstream) {
+            context.rows.delete(Table::Routes, &key)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the use of an entry is recorded. Clients also get content that is not stored, and no quota would count the rows of that.
+fn is_cached_or_fetched(context: &Context<'_>, region: &RegionId, entry: &EntryRef) -> Result<bool, ApplyError> {
+    let EntryRef { upstream, repository, reference } = entry;
+    let row = match reference {
+        Reference::Tag(tag) => context.rows.get(Table::Tags, &table::tag_key(*upstream, repository, tag))?,
+        Reference::Digest(digest) => {
+            context.rows.get(Table::ContentAccess, &table::content_key(*upstream, repository, digest))?
+        }
+    };
+    if row.is_some() || read::lease(context.rows, &LeaseKey::Manifest(entry.clone()))?.is_some() {
+        return Ok(true);
+    }
+    let upstream: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(upstream.0))?;
+    let (Some(upstream), Some(digest)) = (upstream, reference.digest()) else { return Ok(false) };
+    let key = LeaseKey::Blob { region: region.clone(), source: upstream.settings.content_source(), digest: *digest };
+    Ok(read::lease(context.rows, &key)?.is_some())
+}
+
+pub(crate) fn record_usage(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    touches: &[Touch],
+) -> Result<Outcome, ApplyError> {
+    let mut rows_left = limits::LAST_USED_ROWS_PER_REPORT;
+    for touch in touches {
+        if !is_cached_or_fetched(context, region, &touch.entry)? {
+            continue;
+        }
+        last_used::record_request(context, region, touch, &mut rows_left)?;
+        last_used::add_group(context, &touch.entry, touch.group, false)?;
+        if let Reference::Digest(digest) = &touch.entry.reference {
+            let at = touch.downloaded_at.min(context.counters.now);
+            objects::record_download(context, region, digest, at, touch.downloads > 0)?;
+        }
+        // The client only checked the entry.
+        if touch.downloads == 0 {
+            continue;
+        }
+        let key = table::entry_key(&touch.entry);
+        let mut usage: Usage = load(context.rows, Table::Usage, &key)?.unwrap_or_default();
+        usage.downloads = usage.downloads.saturating_add(touch.downloads);
+        usage.downloaded_at = usage.downloaded_at.max(touch.downloaded_at.min(context.counters.now));
+        store(context.rows, Table::Usage, &key, &usage)?;
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,93 @@
+//! Groups.
+
+use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance};
+use roadstead_proto::configuration::registry::{Group, GroupId, GroupPath, GroupRef, Registry};
+use roadstead_proto::configuration::token::Token;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+
+use super::size_limit;
+use crate::rows::{load, load_all, store};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context};
+
+/// The counter of groups never reaches a higher id. Only groups that are named by number have one.
+const COUNTED_ID_MAX: u64 = u32::MAX as u64;
+
+pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<GroupId>, ApplyError> {
+    Ok(match group {
+        GroupRef::Id(id) => load::<Group>(context.rows, Table::Groups, &id_key(id.0))?.map(|group| group.id),
+        GroupRef::Path(path) => {
+            let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+            groups.into_iter().find(|group| group.path == path.as_str()).map(|group| group.id)
+        }
+    })
+}
+
+/// The path of a GitLab group is not known here, so a group that is named by id gets the id as its path. Such ids are arbitrary,
+/// so the next free id for a path has to be searched for.
+pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, ApplyError> {
+    let (id, path) = match group {
+        GroupRef::Id(id) => (*id, id.to_string()),
+        GroupRef::Path(path) => {
+            let mut free = GroupId(context.counters.last_group + 1);
+            while context.rows.get(Table::Groups, &id_key(free.0))?.is_some() {
+                free.0 += 1;
+            }
+            context.counters.last_group = free.0;
+            (free, path.as_str().to_owned())
+        }
+    };
+    Ok(Group { id, path, created_at: context.counters.now })
+}
+
+pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outcome, ApplyError> {
+    let reference = GroupRef::Path(path.clone());
+    if find(context, &reference)?.is_some() {
+        return Err(Refusal::PathTaken.into());
+    }
+    let group = new(context, &reference)?;
+    size_limit::check(context, None, None, &group)?;
+    store(context.rows, Table::Groups, &id_key(group.id.0), &group)?;
+    context.configuration_changed();
+    Ok(Outcome::GroupCreated(group.id))
+}
+
+pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, ApplyError> {
+    context.check_group(id)?;
+    check_unused(context, id)?;
+    for table in [Table::Groups, Table::CleanupPolicies, Table::Cleanups] {
+        context.rows.delete(table, &id_key(id.0))?;
+    }
+    // Audit records and usage statistics keep the id. A new group with the same id could read them.
+    if id.0 <= COUNTED_ID_MAX {
+        context.counters.last_group = context.counters.last_group.max(id.0);
+    }
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+fn check_unused(context: &Context<'_>, id: GroupId) -> Result<(), ApplyError> {
+    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+    let registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
+    let upstreams: Vec<Upstream> = load_all(context.rows, Table::Upstreams, &[])?;
+    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    let claim_rules: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
+    let gitlab: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
+    let mut project_rules = gitlab.iter().flat_map(|gitlab| gitlab.rules.as_slice());
+    let refusal = if groups.first().is_some_and(|first| first.id == id) {
+        Refusal::FirstGroup
+    } else if registries.iter().any(|registry| registry.group == id) {
+        Refusal::HasRegistries
+    } else if upstreams.iter().any(|upstream| upstream.group == id) {
+        Refusal::HasUpstreams
+    } else if tokens.iter().any(|token| token.group == id) {
+        Refusal::HasTokens
+    } else if claim_rules.iter().any(|rule| rule.settings.group == id) || project_rules.any(|rule| rule.group == id) {
+        Refusal::HasJobRules
+    } else {
+        return Ok(());
+    };
+    Err(refusal.into())
+}

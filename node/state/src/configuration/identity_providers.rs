@@ -1,0 +1,137 @@
+//! Identity providers, claim rules and the GitLab instance.
+
+use roadstead_proto::configuration::identity_provider::{
+    ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider, ProjectRules, ProviderSettings, WebUrl,
+};
+use roadstead_proto::configuration::registry::{ClaimRuleId, IdentityProviderId};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+
+use super::size_limit;
+use crate::rows::{load, load_all, store};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context};
+
+fn provider(context: &Context<'_>, id: IdentityProviderId) -> Result<IdentityProvider, ApplyError> {
+    let provider: Option<IdentityProvider> = load(context.rows, Table::IdentityProviders, &id_key(id.0))?;
+    Ok(provider.ok_or(Refusal::NoIdentityProvider(id))?)
+}
+
+pub(crate) fn put_provider(
+    context: &mut Context<'_>,
+    id: Option<IdentityProviderId>,
+    settings: &ProviderSettings,
+    at_most: usize,
+) -> Result<Outcome, ApplyError> {
+    let before = id.map(|id| provider(context, id)).transpose()?;
+    let mut others: Vec<IdentityProvider> = load_all(context.rows, Table::IdentityProviders, &[])?;
+    others.retain(|other| Some(other.id) != id);
+    if others.iter().any(|other| other.settings.name == settings.name) {
+        return Err(Refusal::NameTaken.into());
+    }
+    let now = context.counters.now;
+    let (id, created_at) = match &before {
+        Some(before) => (before.id, before.created_at),
+        None if others.len() >= at_most => return Err(Refusal::TooManyIdentityProviders(at_most).into()),
+        None => {
+            context.counters.last_identity_provider += 1;
+            (IdentityProviderId(context.counters.last_identity_provider), now)
+        }
+    };
+    let provider = IdentityProvider { id, settings: settings.clone(), created_at, updated_at: now };
+    size_limit::check(context, None, before.as_ref(), &provider)?;
+    store(context.rows, Table::IdentityProviders, &id_key(id.0), &provider)?;
+    let proof = |of: &ProviderSettings| (of.issuer.clone(), of.audience.clone(), of.jwks.clone());
+    if before.is_some_and(|before| proof(&before.settings) != proof(settings)) {
+        let rules: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
+        for rule in rules.into_iter().filter(|rule| rule.settings.provider == id) {
+            store(
+                context.rows,
+                Table::ClaimRules,
+                &id_key(rule.id.0),
+                &ClaimRule { admission: context.revision, ..rule },
+            )?;
+        }
+    }
+    context.configuration_changed();
+    Ok(Outcome::IdentityProviderPut(id))
+}
+
+pub(crate) fn delete_provider(context: &mut Context<'_>, id: IdentityProviderId) -> Result<Outcome, ApplyError> {
+    provider(context, id)?;
+    for rule in load_all::<ClaimRule>(context.rows, Table::ClaimRules, &[])? {
+        if rule.settings.provider == id {
+            context.rows.delete(Table::ClaimRules, &id_key(rule.id.0))?;
+        }
+    }
+    context.rows.delete(Table::IdentityProviders, &id_key(id.0))?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+fn rule(context: &Context<'_>, id: ClaimRuleId) -> Result<ClaimRule, ApplyError> {
+    Ok(load(context.rows, Table::ClaimRules, &id_key(id.0))?.ok_or(Refusal::NoClaimRule(id))?)
+}
+
+pub(crate) fn put_rule(
+    context: &mut Context<'_>,
+    id: Option<ClaimRuleId>,
+    settings: &ClaimRuleSettings,
+    at_most: usize,
+) -> Result<Outcome, ApplyError> {
+    let before = id.map(|id| rule(context, id)).transpose()?;
+    provider(context, settings.provider)?;
+    context.check_group(settings.group)?;
+    let others: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
+    let has_same_provider = |other: &&ClaimRule| other.settings.provider == settings.provider && Some(other.id) != id;
+    if others.iter().filter(has_same_provider).count() >= at_most {
+        return Err(Refusal::TooManyClaimRules(at_most).into());
+    }
+    let now = context.counters.now;
+    let (id, created_at) = match &before {
+        Some(before) => (before.id, before.created_at),
+        None => {
+            context.counters.last_claim_rule += 1;
+            (ClaimRuleId(context.counters.last_claim_rule), now)
+        }
+    };
+    let is_same = |before: &&ClaimRule| {
+        (before.settings.provider, &before.settings.claims) == (settings.provider, &settings.claims)
+    };
+    let admission = before.as_ref().filter(is_same).map_or(context.revision, |before| before.admission);
+    let rule = ClaimRule { id, settings: settings.clone(), admission, created_at, updated_at: now };
+    size_limit::check(context, None, before.as_ref(), &rule)?;
+    store(context.rows, Table::ClaimRules, &id_key(id.0), &rule)?;
+    context.configuration_changed();
+    Ok(Outcome::ClaimRulePut(id))
+}
+
+pub(crate) fn delete_rule(context: &mut Context<'_>, id: ClaimRuleId) -> Result<Outcome, ApplyError> {
+    rule(context, id)?;
+    context.rows.delete(Table::ClaimRules, &id_key(id.0))?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &ProjectRules) -> Result<Outcome, ApplyError> {
+    for rule in rules.as_slice() {
+        context.check_group(rule.group)?;
+    }
+    let before: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
+    let admission =
+        before.as_ref().filter(|before| before.url == *url).map_or(context.revision, |before| before.admission);
+    let instance =
+        GitLabInstance { url: url.clone(), rules: rules.clone(), admission, updated_at: context.counters.now };
+    size_limit::check(context, None, before.as_ref(), &instance)?;
+    store(context.rows, Table::GitLab, table::GITLAB_KEY, &instance)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn delete_gitlab(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
+    if context.rows.get(Table::GitLab, table::GITLAB_KEY)?.is_some() {
+        context.rows.delete(Table::GitLab, table::GITLAB_KEY)?;
+        context.configuration_changed();
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,202 @@
+//! Links: the ordered upstreams of a registry.
+//!
+//! Invariants: the positions of a registry's links are 1 to their number. An upstream is linked at most once to a registry. Each
+//! change invalidates the registry's routes. A registry that allows anonymous pulls uses no upstream of another group, unless an
+//! admin decided that: every command that links an upstream, opens a registry or gives an upstream another source checks it.
+
+use std::collections::BTreeSet;
+
+use roadstead_proto::configuration::registry::{Link, LinkId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+
+use super::size_limit;
+use crate::rows::{load, load_all, store};
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context};
+
+pub(crate) fn all(context: &Context<'_>) -> Result<Vec<Link>, ApplyError> {
+    Ok(load_all(context.rows, Table::Links, &[])?)
+}
+
+/// The links of a registry, in lookup order.
+pub(super) fn of_registry(context: &Context<'_>, registry: RegistryId) -> Result<Vec<Link>, ApplyError> {
+    let mut links = all(context)?;
+    links.retain(|link| link.registry == registry);
+    links.sort_by_key(|link| link.position);
+    Ok(links)
+}
+
+/// The other upstreams that share a registry with this one.
+pub(crate) fn upstreams_beside(links: &[Link], upstream: UpstreamId) -> BTreeSet<UpstreamId> {
+    let registries = links.iter().filter(|link| link.upstream == upstream).map(|link| link.registry);
+    let registries: BTreeSet<RegistryId> = registries.collect();
+    let beside = links.iter().filter(|link| link.upstream != upstream && registries.contains(&link.registry));
+    beside.map(|link| link.upstream).collect()
+}
+
+/// The position after the last one. Refused if the registry has the maximum number of links.
+pub(super) fn next_position(links: &[Link], at_most: usize) -> Result<u32, ApplyError> {
+    let next = u32::try_from(links.len()).ok().and_then(|count| count.checked_add(1));
+    next.filter(|_| links.len() < at_most).ok_or(Refusal::TooManyUpstreams(at_most).into())
+}
+
+/// Refuses the command if clients without a token could then pull from an upstream of another group through this registry.
+pub(super) fn check_open(
+    context: &Context<'_>,
+    registry: &Registry,
+    upstreams: impl IntoIterator<Item = UpstreamId>,
+) -> Result<(), ApplyError> {
+    if context.may_open_shared_upstreams || !registry.anonymous_pull {
+        return Ok(());
+    }
+    for upstream in upstreams {
+        if context.upstream(upstream)?.group != registry.group {
+            return Err(Refusal::OpensSharedUpstream(upstream).into());
+        }
+    }
+    Ok(())
+}
+
+/// Links an upstream at a free position.
+pub(super) fn add(
+    context: &mut Context<'_>,
+    registry: RegistryId,
+    upstream: UpstreamId,
+    position: u32,
+) -> Result<LinkId, ApplyError> {
+    let link = new_link(context, registry, upstream, position);
+    context.counters.last_link = link.id.0;
+    store(context.rows, Table::Links, &id_key(link.id.0), &link)?;
+    Ok(link.id)
+}
+
+/// A link with the next free id. It is not stored.
+fn new_link(context: &Context<'_>, registry: RegistryId, upstream: UpstreamId, position: u32) -> Link {
+    Link { id: LinkId(context.counters.last_link + 1), registry, upstream, position }
+}
+
+/// Numbers the links in the given order, and stores those whose position changed.
+fn store_positions(context: &mut Context<'_>, links: &[Link]) -> Result<(), ApplyError> {
+    for (position, link) in (1..).zip(links) {
+        if link.position != position {
+            store(context.rows, Table::Links, &id_key(link.id.0), &Link { position, ..*link })?;
+        }
+    }
+    Ok(())
+}
+
+/// Invalidates all stored routes of a registry.
+pub(super) fn invalidate_routes(context: &mut Context<'_>, id: RegistryId) -> Result<(), ApplyError> {
+    let mut registry = context.registry(id)?;
+    registry.routing = context.revision;
+    Ok(store(context.rows, Table::Registries, &id_key(id.0), &registry)?)
+}
+
+/// Removes the link of an upstream to a registry, closes the gap, and invalidates the registry's routes.
+pub(super) fn remove(context: &mut Context<'_>, registry: RegistryId, upstream: UpstreamId) -> Result<(), ApplyError> {
+    let (removed, remaining): (Vec<_>, Vec<_>) =
+        of_registry(context, registry)?.into_iter().partition(|link| link.upstream == upstream);
+    for link in removed {
+        context.rows.delete(Table::Links, &id_key(link.id.0))?;
+    }
+    store_positions(context, &remaining)?;
+    invalidate_routes(context, registry)
+}
+
+fn link(context: &Context<'_>, id: LinkId) -> Result<Link, ApplyError> {
+    Ok(load(context.rows, Table::Links, &id_key(id.0))?.ok_or(Refusal::NoLink(id))?)
+}
+
+pub(crate) fn create(
+    context: &mut Context<'_>,
+    registry: RegistryId,
+    upstream: UpstreamId,
+    at_most: usize,
+    across_groups: bool,
+) -> Result<Outcome, ApplyError> {
+    let registry = context.registry(registry)?;
+    let Registry { id, group, .. } = registry;
+    if context.upstream(upstream)?.group != group && !across_groups {
+        return Err(Refusal::OtherGroup(upstream).into());
+    }
+    let links = of_registry(context, id)?;
+    if links.iter().any(|link| link.upstream == upstream) {
+        return Err(Refusal::AlreadyLinked.into());
+    }
+    check_open(context, &registry, [upstream])?;
+    let position = next_position(&links, at_most)?;
+    size_limit::check(context, Some(group), None, &new_link(context, id, upstream, position))?;
+    let link = add(context, id, upstream, position)?;
+    invalidate_routes(context, id)?;
+    context.configuration_changed();
+    Ok(Outcome::Linked { link, position })
+}
+
+pub(crate) fn replace(
+    context: &mut Context<'_>,
+    registry: RegistryId,
+    upstreams: &[UpstreamId],
+    at_most: usize,
+    across_groups: bool,
+) -> Result<Outcome, ApplyError> {
+    let registry = context.registry(registry)?;
+    let before = of_registry(context, registry.id)?;
+    if before.iter().map(|link| &link.upstream).eq(upstreams) {
+        return Ok(Outcome::Done);
+    }
+    // A registry above a limit that was lowered can still be reordered and reduced.
+    if upstreams.len() > at_most.max(before.len()) {
+        return Err(Refusal::TooManyUpstreams(at_most).into());
+    }
+    if upstreams.iter().collect::<BTreeSet<_>>().len() < upstreams.len() {
+        return Err(Refusal::AlreadyLinked.into());
+    }
+    let link_of = |upstream: UpstreamId| before.iter().find(|link| link.upstream == upstream);
+    for &added in upstreams.iter().filter(|upstream| link_of(**upstream).is_none()) {
+        if context.upstream(added)?.group != registry.group && !across_groups {
+            return Err(Refusal::OtherGroup(added).into());
+        }
+        check_open(context, &registry, [added])?;
+        // Each link is checked alone, so the last ones may exceed the quota by some bytes.
+        size_limit::check(context, Some(registry.group), None, &new_link(context, registry.id, added, 1))?;
+    }
+
+    for removed in before.iter().filter(|link| !upstreams.contains(&link.upstream)) {
+        context.rows.delete(Table::Links, &id_key(removed.id.0))?;
+    }
+    for (position, &upstream) in (1..).zip(upstreams) {
+        match link_of(upstream) {
+            Some(link) => store(context.rows, Table::Links, &id_key(link.id.0), &Link { position, ..*link })?,
+            None => add(context, registry.id, upstream, position).map(drop)?,
+        }
+    }
+    invalidate_routes(context, registry.id)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn change_position(context: &mut Context<'_>, id: LinkId, position: u32) -> Result<Outcome, ApplyError> {
+    let moved = link(context, id)?;
+    if position == 0 {
+        return Err(Refusal::InvalidPosition.into());
+    }
+    let mut links = of_registry(context, moved.registry)?;
+    links.retain(|link| link.id != id);
+    let index = links.len().min(usize::try_from(position - 1).unwrap_or(usize::MAX));
+    links.insert(index, moved);
+    let position = (1..).zip(&links).find(|(_, link)| link.id == id).map_or(position, |(position, _)| position);
+    if position != moved.position {
+        store_positions(context, &links)?;
+        invalidate_routes(context, moved.registry)?;
+        context.configuration_changed();
+    }
+    Ok(Outcome::Linked { link: id, position })
+}
+
+pub(crate) fn delete(context: &mut Context<'_>, id: LinkId) -> Result<Outcome, ApplyError> {
+    let Link { registry, upstream, .. } = link(context, id)?;
+    remove(context, registry, upstream)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,11 @@
+//! Changes of the configuration: unique names, conflicts, and what is deleted with an object.
+
+pub(crate) mod first_start;
+pub(crate) mod groups;
+pub(crate) mod identity_providers;
+pub(crate) mod links;
+pub(crate) mod registries;
+pub(crate) mod signing_keys;
+pub mod size_limit;
+pub(crate) mod tokens;
+pub(crate) mod upstreams;

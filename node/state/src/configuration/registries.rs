@@ -1,0 +1,142 @@
+//! Virtual registries.
+
+use roadstead_proto::configuration::registry::{GroupId, GroupRef, Link, Registry, RegistryId, UpstreamId};
+use roadstead_proto::metadata::command::{CreateRegistry, UpdateRegistry};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::text::DisplayName;
+
+use super::{groups, links, size_limit, upstreams};
+use crate::rows::{load_all, store};
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context};
+
+pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Result<Outcome, ApplyError> {
+    let existing = groups::find(context, &create.group)?;
+    if existing.is_none() && !create.create_group {
+        return Err(match create.group {
+            GroupRef::Id(id) => Refusal::NoGroup(id),
+            GroupRef::Path(_) => Refusal::NoGroupPath,
+        }
+        .into());
+    }
+    let others = match existing {
+        Some(group) => of_group(context, group)?,
+        None => Vec::new(),
+    };
+    check_name(&others, &create.name)?;
+    if others.len() >= create.at_most {
+        return Err(Refusal::TooManyRegistries(create.at_most).into());
+    }
+    let (group, new_group) = match existing {
+        Some(group) => (group, None),
+        None => {
+            let new = groups::new(context, &create.group)?;
+            (new.id, Some(new))
+        }
+    };
+    let now = context.counters.now;
+    context.counters.last_registry += 1;
+    let registry = Registry {
+        id: RegistryId(context.counters.last_registry),
+        group,
+        name: create.name.as_str().to_owned(),
+        description: create.description.as_ref().map(|text| text.as_str().to_owned()),
+        anonymous_pull: false,
+        warm_up: None,
+        routing: context.revision,
+        created_at: now,
+        updated_at: now,
+    };
+    size_limit::check(context, Some(group), None, &registry)?;
+    if let Some(new) = new_group {
+        store(context.rows, Table::Groups, &id_key(new.id.0), &new)?;
+    }
+    store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    context.configuration_changed();
+    Ok(Outcome::RegistryCreated { registry: registry.id, group })
+}
+
+fn of_group(context: &Context<'_>, group: GroupId) -> Result<Vec<Registry>, ApplyError> {
+    let mut registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
+    registries.retain(|registry| registry.group == group);
+    Ok(registries)
+}
+
+fn check_name(others: &[Registry], name: &DisplayName) -> Result<(), ApplyError> {
+    let taken = others.iter().any(|registry| registry.name == name.as_str());
+    if taken { Err(Refusal::NameTaken.into()) } else { Ok(()) }
+}
+
+pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Result<Outcome, ApplyError> {
+    let before = context.registry(update.id)?;
+    let mut registry = before.clone();
+    if let Some(name) = &update.name {
+        let mut others = of_group(context, registry.group)?;
+        others.retain(|other| other.id != registry.id);
+        check_name(&others, name)?;
+        registry.name = name.as_str().to_owned();
+    }
+    if let Some(description) = &update.description {
+        registry.description = description.as_ref().map(|text| text.as_str().to_owned());
+    }
+    if let Some(anonymous_pull) = update.anonymous_pull {
+        registry.anonymous_pull = anonymous_pull;
+    }
+    if let Some(warm_up) = &update.warm_up {
+        registry.warm_up.clone_from(warm_up);
+    }
+    if registry == before {
+        return Ok(Outcome::Done);
+    }
+    if !before.anonymous_pull {
+        let links = links::of_registry(context, registry.id)?;
+        links::check_open(context, &registry, links.iter().map(|link| link.upstream))?;
+    }
+    registry.updated_at = context.counters.now;
+    size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
+    store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn delete(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome, ApplyError> {
+    let registry = context.registry(id)?;
+    let (links, exclusive) = upstreams_of(context, &registry)?;
+    for link in links {
+        context.rows.delete(Table::Links, &id_key(link.id.0))?;
+    }
+    for upstream in exclusive {
+        context.rows.delete(Table::Upstreams, &id_key(upstream.0))?;
+    }
+    context.rows.delete(Table::Registries, &id_key(id.0))?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn purge(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome, ApplyError> {
+    let registry = context.registry(id)?;
+    let (_, exclusive) = upstreams_of(context, &registry)?;
+    if exclusive.is_empty() {
+        return Ok(Outcome::Done);
+    }
+    for upstream in exclusive {
+        upstreams::invalidate_entries(context, upstream)?;
+    }
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+/// The links of a registry, and the upstreams of its group that no other registry uses.
+fn upstreams_of(context: &Context<'_>, registry: &Registry) -> Result<(Vec<Link>, Vec<UpstreamId>), ApplyError> {
+    let (own, others): (Vec<_>, Vec<_>) =
+        links::all(context)?.into_iter().partition(|link| link.registry == registry.id);
+    let mut exclusive = Vec::new();
+    for Link { upstream, .. } in &own {
+        let is_shared = others.iter().any(|other| other.upstream == *upstream);
+        if !is_shared && context.upstream(*upstream)?.group == registry.group {
+            exclusive.push(*upstream);
+        }
+    }
+    Ok((own, exclusive))
+}

@@ -1,0 +1,127 @@
+//! Tokens.
+//!
+//! The hash of every admin token is remembered. Each gateway offers the token of its settings at its start, and only the metadata can
+//! tell a new token from an outdated one.
+//!
+//! A token's last use has a table of its own. As a part of the configuration, it would make each gateway reload that after every
+//! sign-in.
+
+use roadstead_proto::configuration::registry::{Group, GroupId, TokenId};
+use roadstead_proto::configuration::token::{ADMIN_TOKEN_NAME, Role, Token, TokenHash, TokenUse};
+use roadstead_proto::metadata::command::{CreateToken, PutToken};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::row::LastUse;
+
+use super::size_limit;
+use crate::rows::{load, load_all, store};
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context};
+
+pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<Outcome, ApplyError> {
+    context.check_group(create.group)?;
+    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    if tokens.iter().any(|token| token.group == create.group && token.name == create.name.as_str()) {
+        return Err(Refusal::NameTaken.into());
+    }
+    // Tokens are found by their hash, so two tokens with the same hash would be ambiguous. A former admin token may have
+    // been replaced because it leaked.
+    let was_admin_token = context.rows.get(Table::AdminTokens, &create.hash.0)?.is_some();
+    if was_admin_token || tokens.iter().any(|token| token.hash == create.hash) {
+        return Err(Refusal::TokenTaken.into());
+    }
+    context.counters.last_token += 1;
+    let token = Token {
+        id: TokenId(context.counters.last_token),
+        name: create.name.as_str().to_owned(),
+        hash: create.hash,
+        group: create.group,
+        role: create.role,
+        created_at: context.counters.now,
+        expires_at: create.expires_at,
+    };
+    size_limit::check(context, None, None, &token)?;
+    store(context.rows, Table::Tokens, &id_key(token.id.0), &token)?;
+    context.configuration_changed();
+    Ok(Outcome::TokenCreated(token.id))
+}
+
+/// Each hash is remembered while it is the admin token, so that it does not matter which command removes the token.
+pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Outcome, ApplyError> {
+    // The first group has the lowest id, and is never deleted.
+    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+    let group = groups.first().ok_or(Refusal::NoGroup(GroupId(1)))?.id;
+    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    let current = tokens.iter().find(|token| token.group == group && token.name == ADMIN_TOKEN_NAME);
+    if current.is_some_and(|current| current.hash == hash) {
+        return Ok(Outcome::Done);
+    }
+    if context.rows.get(Table::AdminTokens, &hash.0)?.is_some() {
+        return Err(Refusal::FormerAdminToken.into());
+    }
+    if tokens.iter().any(|token| token.hash == hash) {
+        return Err(Refusal::TokenTaken.into());
+    }
+    if let Some(current) = current {
+        // JWTs name a token by its id, so the new token gets another one.
+        revoke(context, current.id)?;
+    }
+    context.rows.put(Table::AdminTokens, &hash.0, &[])?;
+    put(context, &PutToken { name: ADMIN_TOKEN_NAME.to_owned(), hash, group, role: Role::Admin, expires_at: None })?;
+    Ok(Outcome::TokenCreated(TokenId(context.counters.last_token)))
+}
+
+pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, ApplyError> {
+    let key = id_key(id.0);
+    if context.rows.get(Table::Tokens, &key)?.is_none() {
+        return Err(Refusal::NoToken(id).into());
+    }
+    context.rows.delete(Table::Tokens, &key)?;
+    context.rows.delete(Table::TokenUses, &key)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Result<Outcome, ApplyError> {
+    for TokenUse { token, used_at } in uses {
+        let key = id_key(token.0);
+        if context.rows.get(Table::Tokens, &key)?.is_none() {
+            continue;
+        }
+        let last_use: Option<LastUse> = load(context.rows, Table::TokenUses, &key)?;
+        if last_use.is_none_or(|last_use| last_use.at < *used_at) {
+            store(context.rows, Table::TokenUses, &key, &LastUse { at: *used_at })?;
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// Names are unique within a group, so only the group's tokens are searched. A token with the same name in another group is not
+/// replaced.
+pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, ApplyError> {
+    context.check_group(put.group)?;
+    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    let existing = tokens.into_iter().find(|token| (token.group, &token.name) == (put.group, &put.name));
+    let (id, created_at) = match existing {
+        Some(token) if token.hash == put.hash && token.role == put.role && token.expires_at == put.expires_at => {
+            return Ok(Outcome::Done);
+        }
+        Some(token) => (token.id, token.created_at),
+        None => {
+            context.counters.last_token += 1;
+            (TokenId(context.counters.last_token), context.counters.now)
+        }
+    };
+    let token = Token {
+        id,
+        name: put.name.clone(),
+        hash: put.hash,
+        group: put.group,
+        role: put.role,
+        created_at,
+        expires_at: put.expires_at,
+    };
+    store(context.rows, Table::Tokens, &id_key(id.0), &token)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}

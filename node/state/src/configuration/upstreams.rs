@@ -1,0 +1,212 @@
+//! Upstreams.
+//!
+//! Deleting an upstream does not remove its cache entries: removing ten million rows here would block all other commands. The
+//! rows are unreachable, because every read and write first loads the upstream's row, and ids are never reused.
+//! [`crate::cache::invalidated_entries`] and [`crate::sweep`] remove them in steps.
+
+use roadstead_proto::configuration::registry::{GroupId, Link, LinkId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::secret::SealedSecret;
+use roadstead_proto::configuration::upstream::{CredentialId, Upstream, UpstreamSettings};
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::time::Timestamp;
+
+use super::{links, size_limit};
+use crate::rows::{load_all, store};
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context};
+
+/// Creates an upstream and links it at a free position. If it is refused, nothing has been written.
+pub(super) fn add(
+    context: &mut Context<'_>,
+    registry: &Registry,
+    position: u32,
+    settings: &UpstreamSettings,
+) -> Result<(UpstreamId, LinkId), ApplyError> {
+    let upstream = insert(context, registry.group, settings)?;
+    let link = links::add(context, registry.id, upstream, position)?;
+    Ok((upstream, link))
+}
+
+fn insert(context: &mut Context<'_>, group: GroupId, settings: &UpstreamSettings) -> Result<UpstreamId, ApplyError> {
+    context.counters.last_upstream += 1;
+    let upstream = Upstream {
+        id: UpstreamId(context.counters.last_upstream),
+        group,
+        settings: settings.clone(),
+        epoch: Epoch::from(context.revision),
+        created_at: context.counters.now,
+        updated_at: context.counters.now,
+    };
+    size_limit::check(context, Some(group), None, &upstream)?;
+    store(context.rows, Table::Upstreams, &id_key(upstream.id.0), &upstream)?;
+    Ok(upstream.id)
+}
+
+/// Refuses the change if another upstream of the group has the same address and account.
+fn check_duplicates(
+    context: &Context<'_>,
+    group: GroupId,
+    changed: Option<UpstreamId>,
+    settings: &UpstreamSettings,
+) -> Result<(), ApplyError> {
+    let upstreams: Vec<Upstream> = load_all(context.rows, Table::Upstreams, &[])?;
+    let mut others = upstreams.iter().filter(|upstream| upstream.group == group && Some(upstream.id) != changed);
+    match others.find(|other| other.settings.is_duplicate_of(settings)) {
+        Some(duplicate) => Err(Refusal::DuplicateUpstream(duplicate.id).into()),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn create(
+    context: &mut Context<'_>,
+    registry: RegistryId,
+    settings: &UpstreamSettings,
+    at_most: usize,
+) -> Result<Outcome, ApplyError> {
+    let registry = context.registry(registry)?;
+    check_duplicates(context, registry.group, None, settings)?;
+    let position = links::next_position(&links::of_registry(context, registry.id)?, at_most)?;
+    let (upstream, link) = add(context, &registry, position, settings)?;
+    links::invalidate_routes(context, registry.id)?;
+    context.configuration_changed();
+    Ok(Outcome::UpstreamCreated { upstream, link, position })
+}
+
+pub(crate) fn create_unlinked(
+    context: &mut Context<'_>,
+    group: GroupId,
+    settings: &UpstreamSettings,
+) -> Result<Outcome, ApplyError> {
+    context.check_group(group)?;
+    check_duplicates(context, group, None, settings)?;
+    let upstream = insert(context, group, settings)?;
+    context.configuration_changed();
+    Ok(Outcome::UnlinkedUpstreamCreated(upstream))
+}
+
+pub(crate) fn update(
+    context: &mut Context<'_>,
+    id: UpstreamId,
+    settings: &UpstreamSettings,
+    if_updated_at: Option<Timestamp>,
+) -> Result<Outcome, ApplyError> {
+    let before = context.upstream(id)?;
+    if if_updated_at.is_some_and(|expected| expected != before.updated_at) {
+        return Err(Refusal::Changed.into());
+    }
+    // A password that was encrypted again has another ciphertext, so the credential identity is compared instead.
+    let source_changed = before.settings.url != settings.url || !before.settings.is_same_account(settings);
+    if source_changed {
+        // The bootstrap may create upstreams with the same address and account. They can still be renamed: only changes that
+        // create such a pair are refused.
+        check_duplicates(context, before.group, Some(id), settings)?;
+    }
+    check_open_elsewhere(context, &before, settings)?;
+    let mut settings = settings.clone();
+    settings.note_rotation(&before.settings, context.counters.now);
+    let upstream = Upstream {
+        settings: settings.clone(),
+        epoch: if source_changed && !settings.is_rotated() { Epoch::from(context.revision) } else { before.epoch },
+        updated_at: next_update_time(context, &before),
+        ..before.clone()
+    };
+    size_limit::check(context, Some(before.group), Some(&before), &upstream)?;
+    // The rules and owned names also determine which upstreams are asked for a name.
+    if source_changed || before.settings.policy() != settings.policy() {
+        invalidate_routes(context, id)?;
+    }
+    store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+/// An admin who lets clients without a token pull from an upstream of another group decides that for its address and account at
+/// that time. Refuses others, but not another password of the same account.
+fn check_open_elsewhere(
+    context: &Context<'_>,
+    before: &Upstream,
+    settings: &UpstreamSettings,
+) -> Result<(), ApplyError> {
+    let account = |settings: &UpstreamSettings| settings.credentials.as_ref().map(|one| one.username.clone());
+    let old = account(&before.settings);
+    let new = account(settings);
+    let has_same_access = before.settings.url == settings.url && (new.is_none() || new == old);
+    if context.may_open_shared_upstreams || has_same_access {
+        return Ok(());
+    }
+    for id in linked_to(context, before.id)? {
+        let registry = context.registry(id)?;
+        if registry.anonymous_pull && registry.group != before.group {
+            return Err(Refusal::OpenElsewhere(id).into());
+        }
+    }
+    Ok(())
+}
+
+/// The password is the same, so no cache entries are invalidated. The update time changes, so that an update based on the previous
+/// row is refused and does not restore the old ciphertext.
+pub(crate) fn reseal(
+    context: &mut Context<'_>,
+    id: UpstreamId,
+    password: &SealedSecret,
+    credential: CredentialId,
+    if_updated_at: Timestamp,
+) -> Result<Outcome, ApplyError> {
+    let mut upstream = context.upstream(id)?;
+    let Some(credentials) = upstream.settings.credentials.as_mut().filter(|_| upstream.updated_at == if_updated_at)
+    else {
+        return Err(Refusal::Changed.into());
+    };
+    credentials.password = password.clone();
+    credentials.id = credential;
+    upstream.updated_at = next_update_time(context, &upstream);
+    store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+/// Strictly later than the last change. Otherwise two changes within one millisecond would both pass the check of
+/// `if_updated_at`.
+fn next_update_time(context: &Context<'_>, upstream: &Upstream) -> Timestamp {
+    context.counters.now.max(Timestamp(upstream.updated_at.0.saturating_add(1)))
+}
+
+/// Invalidates the routes of all registries that use the upstream: with another address or account, it may have tags that it did
+/// not have before.
+fn invalidate_routes(context: &mut Context<'_>, upstream: UpstreamId) -> Result<(), ApplyError> {
+    for registry in linked_to(context, upstream)? {
+        links::invalidate_routes(context, registry)?;
+    }
+    Ok(())
+}
+
+/// The registries that use an upstream.
+fn linked_to(context: &Context<'_>, upstream: UpstreamId) -> Result<Vec<RegistryId>, ApplyError> {
+    let uses_it = |link: &Link| link.upstream == upstream;
+    Ok(links::all(context)?.into_iter().filter(uses_it).map(|link| link.registry).collect())
+}
+
+/// Invalidates all cache entries of an upstream.
+pub(super) fn invalidate_entries(context: &mut Context<'_>, id: UpstreamId) -> Result<(), ApplyError> {
+    let mut upstream = context.upstream(id)?;
+    upstream.epoch = Epoch::from(context.revision);
+    Ok(store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?)
+}
+
+pub(crate) fn purge(context: &mut Context<'_>, id: UpstreamId) -> Result<Outcome, ApplyError> {
+    invalidate_entries(context, id)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn delete(context: &mut Context<'_>, id: UpstreamId) -> Result<Outcome, ApplyError> {
+    context.upstream(id)?;
+    for registry in linked_to(context, id)? {
+        links::remove(context, registry, id)?;
+    }
+    context.rows.delete(Table::Upstreams, &id_key(id.0))?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}

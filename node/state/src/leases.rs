@@ -1,0 +1,118 @@
+//! Sessions and leases.
+//!
+//! Invariants: a lease belongs to an existing session. A key has at most one lease. A fencing token is the log index of its
+//! grant, so that tokens strictly increase. A command with an older token changes nothing.
+
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Holder, LeaseKey, SessionId};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
+use roadstead_proto::metadata::fleet::Registration;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::row::{Lease, Session};
+use roadstead_proto::wire::Record;
+
+use crate::rows::{RowsError, load, store};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context, read};
+
+pub(super) fn open_session(context: &mut Context<'_>, registration: &Registration) -> Result<Outcome, ApplyError> {
+    let Registration { gateway, region, address, version } = registration;
+    let id = SessionId(context.revision.0);
+    let previous: Vec<SessionId> = read::sessions(context.rows)?
+        .into_iter()
+        .filter(|(_, session)| session.gateway == gateway.0)
+        .map(|(id, _)| id)
+        .collect();
+    remove_sessions(context, &previous)?;
+    let session = Session {
+        gateway: gateway.0.clone(),
+        region: region.clone(),
+        address: address.clone(),
+        version: version.clone(),
+        opened_at: context.counters.now,
+    };
+    store(context.rows, Table::Sessions, &table::session_key(id), &session)?;
+    Ok(Outcome::SessionOpened(id))
+}
+
+pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
+    remove_sessions(context, ids)?;
+    Ok(Outcome::Done)
+}
+
+fn remove_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<(), ApplyError> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+    // There are as many leases as running downloads: few enough to examine each.
+    for (key, value) in context.rows.scan(Table::Leases, &[], None, usize::MAX)? {
+        let lease = Lease::decode(&value).map_err(RowsError::new)?;
+        if ids.contains(&lease.session) {
+            context.rows.delete(Table::Leases, &key)?;
+        }
+    }
+    for id in ids {
+        context.rows.delete(Table::Sessions, &table::session_key(*id))?;
+    }
+    Ok(())
+}
+
+pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Result<Outcome, ApplyError> {
+    let EntryRef { upstream: id, repository, reference } = &request.entry;
+    let upstream: Upstream = load(context.rows, Table::Upstreams, &id_key(id.0))?.ok_or(Refusal::NoUpstream(*id))?;
+    if upstream.epoch != request.upstream_epoch {
+        return Err(Refusal::EpochChanged.into());
+    }
+    if load::<Session>(context.rows, Table::Sessions, &table::session_key(request.session))?.is_none() {
+        return Err(Refusal::NoSession.into());
+    }
+    if let Some(digest) = reference.digest()
+        && let Some(access) = read::content_access(context.rows, &upstream, repository, digest)?
+        && let Some(location) = read::location(context.rows, digest, &request.region)?
+        && request.unreadable != Some(location.key.token)
+    {
+        return Ok(Outcome::Acquired(Acquired::Stored { location, access }));
+    }
+    let key = table::lease_key(&request.key);
+    if let Some(lease) = load::<Lease>(context.rows, Table::Leases, &key)?
+        && lease.session != request.session
+    {
+        let holder: Option<Session> = load(context.rows, Table::Sessions, &table::session_key(lease.session))?;
+        let address = holder.map(|session| session.address).unwrap_or_default();
+        return Ok(Outcome::Acquired(Acquired::Held(Holder { session: lease.session, token: lease.token, address })));
+    }
+    // A session that requests a lease it already holds has lost the response. The lease is granted again, under a new token.
+    let token = FencingToken(context.revision.0);
+    let lease = Lease { session: request.session, token, acquired_at: context.counters.now };
+    store(context.rows, Table::Leases, &key, &lease)?;
+    Ok(Outcome::Acquired(Acquired::Granted(token)))
+}
+
+pub(super) fn release(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<Outcome, ApplyError> {
+    let key = table::lease_key(key);
+    if holds(context, &key, token)? {
+        context.rows.delete(Table::Leases, &key)?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Ends the lease. Refused if `token` is not the one in force.
+pub(super) fn end_lease(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<(), ApplyError> {
+    let key = table::lease_key(key);
+    if !holds(context, &key, token)? {
+        return Err(Refusal::LeaseLost.into());
+    }
+    context.rows.delete(Table::Leases, &key)?;
+    Ok(())
+}
+
+fn holds(context: &Context<'_>, key: &[u8], token: FencingToken) -> Result<bool, ApplyError> {
+    Ok(load::<Lease>(context.rows, Table::Leases, key)?.is_some_and(|lease| lease.token == token))
+}
+
+/// Whether `epoch` was raised after the revision at which the work began. The result of the work is then outdated.
+pub(super) fn was_raised_since(epoch: Epoch, began: Revision) -> bool {
+    epoch.0 > began.0
+}

@@ -1,0 +1,200 @@
+//! The state machine of the metadata: no clock, no I/O, no async. The time is part of each proposal, and rows are accessed through a trait,
+//! so two replicas with the same log have the same rows.
+//!
+//! [`apply`] assigns each command to the module that decides on it. The state machine is a crate of its own because two hosts run it: the
+//! raft node on disk, and the store in memory that the tests of other crates use. Both pass one conformance suite.
+//!
+//! Limits such as the number of registries in a group travel in the command. If each member read them from its own settings, members could
+//! decide differently.
+
+mod cache;
+pub mod configuration;
+#[cfg(any(test, feature = "test-util"))]
+pub mod conformance;
+mod leases;
+#[cfg(any(test, feature = "test-util"))]
+pub mod memory;
+pub mod query;
+pub mod read;
+mod records;
+pub mod rows;
+mod sign_outs;
+mod stored;
+mod sweep;
+pub mod table;
+
+use roadstead_proto::configuration::ConfigurationQuota;
+use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::command::{Command, Proposal};
+use roadstead_proto::metadata::outcome::{Applied, Change, Changed, Outcome};
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::row::Counters;
+use roadstead_proto::time::CLOCK_TOLERANCE;
+use rows::{RowsError, RowsMut, load, store};
+use table::Table;
+
+use crate::table::id_key;
+
+/// The rows that a command changes, and the time and revision at which it is applied.
+struct Context<'a> {
+    rows: &'a mut dyn RowsMut,
+    revision: Revision,
+    counters: Counters,
+    changes: Vec<Change>,
+    /// Size limits of the configuration.
+    quota: Option<ConfigurationQuota>,
+    /// Whether the command may let clients without a token pull from an upstream of another group.
+    may_open_shared_upstreams: bool,
+}
+
+impl Context<'_> {
+    /// Records a change of the configuration at this revision.
+    fn configuration_changed(&mut self) {
+        self.counters.configuration = self.revision;
+        self.changed(Changed::Configuration);
+    }
+
+    fn changed(&mut self, changed: Changed) {
+        self.changes.push(Change { revision: self.revision, kind: changed });
+    }
+
+    fn registry(&self, id: RegistryId) -> Result<Registry, ApplyError> {
+        Ok(load(self.rows, Table::Registries, &id_key(id.0))?.ok_or(Refusal::NoRegistry(id))?)
+    }
+
+    fn upstream(&self, id: UpstreamId) -> Result<Upstream, ApplyError> {
+        Ok(load(self.rows, Table::Upstreams, &id_key(id.0))?.ok_or(Refusal::NoUpstream(id))?)
+    }
+
+    /// Refuses the command if the group does not exist.
+    fn check_group(&self, id: GroupId) -> Result<(), ApplyError> {
+        let group: Option<Group> = load(self.rows, Table::Groups, &id_key(id.0))?;
+        group.map(drop).ok_or(Refusal::NoGroup(id).into())
+    }
+}
+
+/// Either the host's rows failed, or a rule refused the command.
+enum ApplyError {
+    Rows(RowsError),
+    Refused(Refusal),
+}
+
+impl From<RowsError> for ApplyError {
+    fn from(error: RowsError) -> Self {
+        Self::Rows(error)
+    }
+}
+
+impl From<Refusal> for ApplyError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+/// Applies one proposal. `revision` is its log index. Replicas that apply the same proposals in the same order have the same rows.
+///
+/// A refused command changes nothing except the counters, because each rule decides before it writes.
+///
+/// # Errors
+/// Only if the host's rows fail. The host must then stop, because its state no longer matches the log.
+pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) -> Result<Applied, RowsError> {
+    let mut counters: Counters = load(rows, Table::Counters, table::COUNTERS_KEY)?.unwrap_or_default();
+    // The clocks of two leaders differ a little, and the time does not go back for that. It follows a larger step back, because
+    // otherwise a clock that was ahead for a moment would stop the time until then.
+    let is_set_back = counters.now.since(proposal.at) > CLOCK_TOLERANCE;
+    counters.now = if is_set_back { proposal.at } else { counters.now.max(proposal.at) };
+    let mut context =
+        Context { rows, revision, counters, changes: Vec::new(), quota: None, may_open_shared_upstreams: true };
+    let outcome = match dispatch(&mut context, &proposal.command) {
+        Ok(outcome) => Ok(outcome),
+        Err(ApplyError::Refused(refusal)) => Err(refusal),
+        Err(ApplyError::Rows(error)) => return Err(error),
+    };
+    let Context { rows, counters, changes, .. } = context;
+    store(rows, Table::Counters, table::COUNTERS_KEY, &counters)?;
+    Ok(Applied { outcome, changes })
+}
+
+fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, ApplyError> {
+    match command {
+        Command::Within { quota, open_shared_upstreams, command } => {
+            context.quota = Some(*quota);
+            context.may_open_shared_upstreams = *open_shared_upstreams;
+            dispatch(context, command)
+        }
+        Command::Bootstrap(bootstrap) => configuration::first_start::bootstrap(context, bootstrap),
+        Command::CreateGroup(path) => configuration::groups::create(context, path),
+        Command::DeleteGroup(id) => configuration::groups::delete(context, *id),
+        Command::CreateRegistry(create) => configuration::registries::create(context, create),
+        Command::UpdateRegistry(update) => configuration::registries::update(context, update),
+        Command::DeleteRegistry(id) => configuration::registries::delete(context, *id),
+        Command::PurgeRegistry(id) => configuration::registries::purge(context, *id),
+        Command::CreateUpstream { registry, settings, at_most } => {
+            configuration::upstreams::create(context, *registry, settings, *at_most)
+        }
+        Command::CreateUnlinkedUpstream { group, settings } => {
+            configuration::upstreams::create_unlinked(context, *group, settings)
+        }
+        Command::UpdateUpstream { id, settings, if_updated_at } => {
+            configuration::upstreams::update(context, *id, settings, *if_updated_at)
+        }
+        Command::ResealCredentials { upstream, password, id, if_updated_at } => {
+            configuration::upstreams::reseal(context, *upstream, password, *id, *if_updated_at)
+        }
+        Command::PurgeUpstream(id) => configuration::upstreams::purge(context, *id),
+        Command::DeleteUpstream(id) => configuration::upstreams::delete(context, *id),
+        Command::Link { registry, upstream, at_most, across_groups } => {
+            configuration::links::create(context, *registry, *upstream, *at_most, *across_groups)
+        }
+        Command::ReplaceLinks { registry, upstreams, at_most, across_groups } => {
+            configuration::links::replace(context, *registry, upstreams, *at_most, *across_groups)
+        }
+        Command::MoveLink { id, position } => configuration::links::change_position(context, *id, *position),
+        Command::Unlink(id) => configuration::links::delete(context, *id),
+        Command::PutToken(token) => configuration::tokens::put(context, token),
+        Command::SetAdminToken(hash) => configuration::tokens::set_admin(context, *hash),
+        Command::SignOut { owner, ends_at } => sign_outs::add(context, owner, *ends_at),
+        Command::CreateToken(create) => configuration::tokens::create(context, create),
+        Command::RevokeToken(id) => configuration::tokens::revoke(context, *id),
+        Command::RecordTokenUses(uses) => configuration::tokens::record_uses(context, uses),
+        Command::AddSigningKey { sealed, public, newest } => {
+            configuration::signing_keys::add(context, sealed, *public, *newest)
+        }
+        Command::RetireSigningKey(id) => configuration::signing_keys::retire(context, *id),
+        Command::ResealSigningKey { id, sealed } => configuration::signing_keys::reseal(context, *id, sealed),
+        Command::PutIdentityProvider { id, settings, at_most } => {
+            configuration::identity_providers::put_provider(context, *id, settings, *at_most)
+        }
+        Command::DeleteIdentityProvider(id) => configuration::identity_providers::delete_provider(context, *id),
+        Command::PutClaimRule { id, settings, at_most } => {
+            configuration::identity_providers::put_rule(context, *id, settings, *at_most)
+        }
+        Command::DeleteClaimRule(id) => configuration::identity_providers::delete_rule(context, *id),
+        Command::PutGitLab { url, rules } => configuration::identity_providers::put_gitlab(context, url, rules),
+        Command::DeleteGitLab => configuration::identity_providers::delete_gitlab(context),
+        Command::CreateCleanupPolicy { group, settings } => cache::cleanup::create(context, *group, *settings),
+        Command::UpdateCleanupPolicy(update) => cache::cleanup::update(context, update),
+        Command::DeleteCleanupPolicy(group) => cache::cleanup::delete(context, *group),
+        Command::BeginCleanup { group, keep } => cache::cleanup::begin(context, *group, *keep),
+        Command::DropUnused { group, run, confirmed } => cache::cleanup::step(context, *group, *run, *confirmed, false),
+        Command::EndCleanup(end) => cache::cleanup::end(context, end),
+        Command::OpenSession(registration) => leases::open_session(context, registration),
+        Command::EndSessions(ids) => leases::end_sessions(context, ids),
+        Command::Acquire(request) => leases::acquire(context, request),
+        Command::Release { key, token } => leases::release(context, key, *token),
+        Command::Complete(completion) => cache::entries::complete(context, completion),
+        Command::RecordAccess(access) => cache::entries::record_access_by_head(context, access),
+        Command::PurgeEntry(entry) => cache::entries::purge(context, entry),
+        Command::EvictObjects(eviction) => stored::eviction::evict(context, eviction),
+        Command::RetireObjects { region, objects } => stored::objects::retire_objects(context, region, objects),
+        Command::ForgetRetired { region, objects } => stored::objects::forget(context, region, objects),
+        Command::RecordRoute(key, route) => cache::entries::record_route(context, key, route),
+        Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
+        Command::Sweep(confirmed) => sweep::step(context, *confirmed),
+        Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),
+        Command::RecordStories(stories) => records::stories::record(context, stories),
+        Command::RecordStatistics(rows) => records::statistics::record(context, rows),
+    }
+}

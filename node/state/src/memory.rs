@@ -1,0 +1,196 @@
+//! Metadata in memory: the same state machine over a `BTreeMap`, for tests of the crates that use the metadata.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::epoch::{FencingToken, Revision};
+use roadstead_proto::metadata::command::{Command, Proposal};
+use roadstead_proto::metadata::fleet::{Fleet, MergedSources, Registration, Report};
+use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
+use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::row::Session;
+use roadstead_proto::metadata::{ChangeFeed, Leases, MetaError, MetaStore, Watch};
+use roadstead_proto::time::Monotonic;
+use tokio::sync::Notify;
+
+use crate::rows::{Row, Rows, RowsError, RowsMut};
+use crate::table::Table;
+use crate::{query, read};
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MemoryRows(BTreeMap<(Table, Vec<u8>), Vec<u8>>);
+
+impl Rows for MemoryRows {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        Ok(self.0.get(&(table, key.to_vec())).cloned())
+    }
+
+    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
+        let start = match after {
+            Some(after) if after >= prefix => Bound::Excluded((table, after.to_vec())),
+            _ => Bound::Included((table, prefix.to_vec())),
+        };
+        Ok(self
+            .0
+            .range((start, Bound::Unbounded))
+            .take_while(|((row_table, key), _)| *row_table == table && key.starts_with(prefix))
+            .take(limit)
+            .map(|((_, key), value)| (key.clone(), value.clone()))
+            .collect())
+    }
+}
+
+impl RowsMut for MemoryRows {
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowsError> {
+        self.0.insert((table, key.to_vec()), value.to_vec());
+        Ok(())
+    }
+
+    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), RowsError> {
+        self.0.remove(&(table, key.to_vec()));
+        Ok(())
+    }
+}
+
+/// Metadata in memory, linearizable by one lock and lost with the process. Sessions never expire by themselves.
+pub struct InMemoryMeta {
+    clock: Arc<dyn Clock>,
+    state: Mutex<(MemoryRows, Revision)>,
+    feed: ChangeFeed,
+    reports: Mutex<BTreeMap<SessionId, (Monotonic, Report)>>,
+    /// Notified after every command.
+    applied: Notify,
+    outage: std::sync::atomic::AtomicBool,
+}
+
+impl InMemoryMeta {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            state: Mutex::default(),
+            feed: ChangeFeed::new(1024, Revision(0)),
+            reports: Mutex::default(),
+            applied: Notify::new(),
+            outage: std::sync::atomic::AtomicBool::new(false),
+        }
+    }
+
+    /// While `out` is set, every call fails with [`MetaError::Unavailable`].
+    pub fn set_outage(&self, out: bool) {
+        self.outage.store(out, std::sync::atomic::Ordering::SeqCst);
+    }
+
+    /// Ends the sessions of a gateway, as if its keep-alives had stopped.
+    ///
+    /// # Errors
+    /// During an outage.
+    pub async fn lose(&self, gateway: &str) -> Result<(), MetaError> {
+        let open = self.with(|(rows, _)| read::sessions(rows))?;
+        let lost = open.into_iter().filter(|(_, session)| session.gateway == gateway).map(|(id, _)| id).collect();
+        self.propose(Command::EndSessions(lost)).await.map(drop)
+    }
+
+    fn with<T>(
+        &self,
+        operation: impl FnOnce(&mut (MemoryRows, Revision)) -> Result<T, RowsError>,
+    ) -> Result<T, MetaError> {
+        if self.outage.load(std::sync::atomic::Ordering::SeqCst) {
+            return Err(MetaError::Unavailable("simulated outage".to_owned()));
+        }
+        let mut state = self.state.lock().expect("no test panics while it holds the lock on `state`");
+        operation(&mut state).map_err(|error| MetaError::Damaged(error.to_string()))
+    }
+}
+
+#[async_trait]
+impl MetaStore for InMemoryMeta {
+    async fn read(&self, query: Query, _: Consistency) -> Result<QueryResponse, MetaError> {
+        self.with(|(rows, revision)| query::run(rows, &query, *revision))
+    }
+
+    async fn propose(&self, command: Command) -> Result<Outcome, MetaError> {
+        let proposal = Proposal { at: self.clock.now(), command };
+        let applied = self.with(|(rows, revision)| {
+            revision.0 += 1;
+            let applied = crate::apply(rows, &proposal, *revision)?;
+            for change in &applied.changes {
+                self.feed.publish(change.clone());
+            }
+            self.feed.reached(*revision);
+            self.feed.send_heartbeat();
+            Ok(applied)
+        })?;
+        self.applied.notify_waiters();
+        Ok(applied.outcome?)
+    }
+
+    async fn watch(&self, after: Revision) -> Result<Watch, MetaError> {
+        self.feed.watch(after)
+    }
+}
+
+#[async_trait]
+impl Leases for InMemoryMeta {
+    async fn open_session(&self, registration: &Registration) -> Result<SessionId, MetaError> {
+        roadstead_proto::metadata::open_session(self, registration).await
+    }
+
+    async fn keep_alive(&self, session: SessionId, report: &Report) -> Result<Fleet, MetaError> {
+        let open = self.with(|(rows, _)| read::sessions(rows))?;
+        if open.iter().all(|(id, _)| *id != session) {
+            return Err(Refusal::NoSession.into());
+        }
+        let mut reports = self.reports.lock().expect("no test panics while it holds the lock on `reports`");
+        let now = self.clock.monotonic();
+        reports.insert(session, (now, report.clone()));
+        reports.retain(|session, _| open.iter().any(|(id, _)| id == session));
+        let mut merged = MergedSources::default();
+        for (at, report) in reports.values() {
+            report.circuits.iter().for_each(|status| merged.add(status, now.since(*at)));
+        }
+        let member = |(id, session): (SessionId, Session)| {
+            let last = reports.get(&id);
+            let report = last.map(|(_, report)| report.of_member());
+            session.member(id, report, last.map_or(Duration::ZERO, |(at, _)| now.since(*at)))
+        };
+        let gateways = open.into_iter().map(member).collect();
+        Ok(Fleet { gateways, circuits: merged.into_circuits(), ..Fleet::default() })
+    }
+
+    async fn close_session(&self, session: SessionId) -> Result<(), MetaError> {
+        self.propose(Command::EndSessions(vec![session])).await.map(drop)
+    }
+
+    async fn acquire(&self, request: AcquireRequest) -> Result<Acquired, MetaError> {
+        roadstead_proto::metadata::acquire(self, request).await
+    }
+
+    async fn complete(&self, completion: Completion) -> Result<CompletionResult, MetaError> {
+        roadstead_proto::metadata::complete(self, completion).await
+    }
+
+    async fn release(&self, key: &LeaseKey, token: FencingToken) -> Result<(), MetaError> {
+        self.propose(Command::Release { key: key.clone(), token }).await.map(drop)
+    }
+
+    async fn await_release(&self, key: &LeaseKey, token: FencingToken, timeout: Duration) -> Result<bool, MetaError> {
+        let wait = async {
+            loop {
+                let mut applied = std::pin::pin!(self.applied.notified());
+                applied.as_mut().enable();
+                let lease = self.with(|(rows, _)| read::lease(rows, key))?;
+                if lease.is_none_or(|lease| lease.token != token) {
+                    return Ok(true);
+                }
+                applied.await;
+            }
+        };
+        tokio::time::timeout(timeout, wait).await.unwrap_or(Ok(false))
+    }
+}

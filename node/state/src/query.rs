@@ -1,0 +1,41 @@
+//! Answers every query of the metadata.
+
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::query::{Query, QueryResponse};
+
+use crate::cache::cleanup_preview;
+use crate::records::stories;
+use crate::rows::{Rows, RowsError};
+use crate::table::{self, Table};
+use crate::{read, sign_outs};
+
+/// Runs a query on one state, which is that of `revision`.
+pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryResponse, RowsError> {
+    Ok(match query {
+        Query::Configuration => QueryResponse::Configuration(read::configuration(rows, revision)?),
+        Query::Tag(key) => QueryResponse::Tag(read::tag(rows, key)?),
+        Query::TagEntry { upstream, repository, tag } => {
+            QueryResponse::TagEntry(read::tag_entry(rows, *upstream, repository, tag)?)
+        }
+        Query::FetchedFrom { upstream, repository } => {
+            let prefix = table::repository_prefix(*upstream, repository);
+            let has_any = |table| Ok::<_, RowsError>(!rows.scan(table, &prefix, None, 1)?.is_empty());
+            QueryResponse::FetchedFrom(has_any(Table::Tags)? || has_any(Table::ContentAccess)?)
+        }
+        Query::IsSignedOut { owner, ends_at } => QueryResponse::IsSignedOut(sign_outs::contain(rows, owner, *ends_at)?),
+        Query::Content(query) => QueryResponse::Content(read::content(rows, query, revision)?),
+        Query::Usage(entry) => QueryResponse::Usage(read::usage(rows, entry)?),
+        Query::Entries(query) => QueryResponse::Entries(read::entries(rows, query)?),
+        Query::Entry(key) => QueryResponse::Entry(read::entry(rows, key)?),
+        Query::EntryCounts => QueryResponse::EntryCounts(read::entry_counts(rows)?),
+        Query::Tokens(group) => QueryResponse::Tokens(read::tokens(rows, *group)?),
+        Query::Statistics(query) => QueryResponse::Statistics(read::statistics(rows, query)?),
+        Query::Storage(query) => QueryResponse::Storage(read::storage(rows, query)?),
+        Query::Objects(query) => QueryResponse::Objects(read::objects(rows, query)?),
+        Query::UnknownObjects { region, objects } => {
+            QueryResponse::UnknownObjects(read::unknown_objects(rows, region, objects)?)
+        }
+        Query::Stories(query) => QueryResponse::Stories(stories::search(rows, query)?),
+        Query::Preview(query) => QueryResponse::Preview(cleanup_preview::preview(rows, query, revision)?),
+    })
+}

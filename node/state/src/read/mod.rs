@@ -1,0 +1,125 @@
+//! Queries over the rows, shared by all hosts of the state machine.
+//!
+//! This file has the reads of the configuration, tags, tokens, sessions and leases.
+
+pub mod entries;
+pub(crate) mod objects;
+mod sharing;
+mod single;
+pub mod statistics;
+
+pub use entries::{entries, entry, entry_counts};
+pub use objects::{objects, storage, unknown_objects};
+pub use single::counters;
+use single::upstream;
+pub use single::usage;
+pub(super) use single::{content_access, fetched, location, locations};
+pub use statistics::statistics;
+
+use crate::rows::{Rows, RowsError, load, load_all};
+use crate::table::{self, Table, id_key};
+use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
+use roadstead_proto::cache::lease::{LeaseKey, SessionId};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::token::Token;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::metadata::query::{ContentQuery, ContentView, TagView, TokenView, UpstreamContent};
+use roadstead_proto::metadata::row::{LastUse, Lease, Purge, Session};
+use roadstead_proto::wire::Record;
+
+/// The whole configuration, as of `revision`.
+pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuration, RowsError> {
+    let mut links: Vec<Link> = load_all(rows, Table::Links, &[])?;
+    links.sort_by_key(|link| (link.registry, link.position));
+    Ok(Configuration {
+        revision,
+        groups: load_all(rows, Table::Groups, &[])?,
+        registries: load_all(rows, Table::Registries, &[])?,
+        upstreams: load_all(rows, Table::Upstreams, &[])?,
+        links,
+        tokens: load_all(rows, Table::Tokens, &[])?,
+        signing_keys: load_all(rows, Table::SigningKeys, &[])?,
+        cleanup_policies: load_all(rows, Table::CleanupPolicies, &[])?,
+        identity_providers: load_all(rows, Table::IdentityProviders, &[])?,
+        claim_rules: load_all(rows, Table::ClaimRules, &[])?,
+        gitlab: load(rows, Table::GitLab, table::GITLAB_KEY)?,
+    })
+}
+
+pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
+    let Some(mut route) = load::<Route>(rows, Table::Routes, &table::route_key(key))? else {
+        return Ok(TagView::default());
+    };
+    for absence in std::mem::take(&mut route.not_here) {
+        let reference = Reference::Tag(key.tag.clone());
+        let entry = EntryRef { upstream: absence.upstream, repository: key.repository.clone(), reference };
+        // An entry that was deleted since shows that the upstream got the tag after this answer.
+        let purge: Option<Purge> = load(rows, Table::Purges, &table::entry_key(&entry))?;
+        if purge.is_none_or(|purge| purge.at < absence.asked_at) {
+            route.not_here.push(absence);
+        }
+    }
+    let entry = tag_entry(rows, route.upstream, &key.repository, &key.tag)?;
+    Ok(TagView { route: Some(route), entry })
+}
+
+/// A tag of an upstream, of any epoch. For a signature tag, it may be a [`TagEntry::missing`].
+pub fn tag_entry(
+    rows: &dyn Rows,
+    id: UpstreamId,
+    repository: &RepositoryName,
+    tag: &Tag,
+) -> Result<Option<TagEntry>, RowsError> {
+    let key = table::tag_key(id, repository, tag);
+    match load(rows, Table::Tags, &key)? {
+        None if tag.subject().is_some() => load(rows, Table::MissingSignatures, &key),
+        entry => Ok(entry),
+    }
+}
+
+/// Location, content access and descriptors of a digest.
+pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Result<ContentView, RowsError> {
+    let mut upstreams = Vec::with_capacity(query.upstreams.len());
+    for id in &query.upstreams {
+        let Some(upstream) = upstream(rows, *id)? else { continue };
+        let key = table::content_key(*id, &query.repository, &query.digest);
+        upstreams.push(UpstreamContent {
+            upstream: *id,
+            access: content_access(rows, &upstream, &query.repository, &query.digest)?,
+            descriptor: load(rows, Table::Descriptors, &key)?,
+            may_share: sharing::could_download(rows, &upstream, &query.digest)?,
+        });
+    }
+    let location = location(rows, &query.digest, &query.region)?;
+    let elsewhere = if location.is_none() { locations(rows, &query.digest)? } else { Vec::new() };
+    Ok(ContentView { revision, location, upstreams, elsewhere })
+}
+
+/// The tokens of a group, or of all groups, ordered by id.
+pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>, RowsError> {
+    let mut tokens: Vec<Token> = load_all(rows, Table::Tokens, &[])?;
+    tokens.retain(|token| group.is_none_or(|group| token.group == group));
+    let view = |token: Token| {
+        let last_use: Option<LastUse> = load(rows, Table::TokenUses, &id_key(token.id.0))?;
+        Ok(TokenView { token, last_used_at: last_use.map(|last_use| last_use.at) })
+    };
+    tokens.into_iter().map(view).collect()
+}
+
+/// The open sessions, ordered by id.
+pub fn sessions(rows: &(impl Rows + ?Sized)) -> Result<Vec<(SessionId, Session)>, RowsError> {
+    rows.scan(Table::Sessions, &[], None, usize::MAX)?
+        .iter()
+        .map(|(key, value)| {
+            let id = table::session_of_key(key).ok_or_else(|| RowsError::invalid_key(Table::Sessions))?;
+            Ok((id, Session::decode(value).map_err(RowsError::new)?))
+        })
+        .collect()
+}
+
+/// The lease that is held for a key.
+pub fn lease(rows: &(impl Rows + ?Sized), key: &LeaseKey) -> Result<Option<Lease>, RowsError> {
+    load(rows, Table::Leases, &table::lease_key(key))
+}

@@ -1,0 +1,114 @@
+//! The objects of a region's store: live ones, retired ones, and the space that they take.
+
+use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, EntryRef, ObjectKey};
+use roadstead_proto::cache::object::{
+    ObjectsPage, ObjectsQuery, ReferencedObject, Retired, RetiredObject, StorageQuery, StorageView,
+};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::row::EntryUse;
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+
+use super::single;
+use crate::rows::{Rows, RowsError, load};
+use crate::table::{self, Table};
+
+/// Retired objects of one response.
+const RETIRED_PER_RESPONSE: usize = 8000;
+/// Most locations that one page of live objects examines.
+const OBJECTS_PER_PAGE: usize = 500;
+/// Most repositories of one object in a response. A base layer may be in thousands.
+const REFERENCES_MAX: usize = 1000;
+
+pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, RowsError> {
+    let region = &query.region;
+    let after = table::retired_after(&query.region, query.after);
+    let mut limit = RETIRED_PER_RESPONSE;
+    // A response has all objects of each revision, so it must have more than one revision, or all of them.
+    let found = loop {
+        let found = rows.scan(Table::RetiredObjects, &table::region_key(region), Some(&after), limit)?;
+        let revision =
+            |row: Option<&(Vec<u8>, Vec<u8>)>| table::parse_retired_key(&row?.0).map(|(revision, _)| revision);
+        if found.len() < limit || revision(found.first()) != revision(found.last()) {
+            break found;
+        }
+        limit *= 2;
+    };
+    let is_cut = found.len() == limit;
+    let mut retired = found
+        .into_iter()
+        .map(|(key, value)| {
+            let parsed = table::parse_retired_key(&key);
+            let (revision, object) = parsed.ok_or_else(|| RowsError::invalid_key(Table::RetiredObjects))?;
+            let RetiredObject { size, retired_at } = RetiredObject::decode(&value).map_err(RowsError::new)?;
+            let live: Option<BlobLocation> =
+                load(rows, Table::Locations, &table::location_key(&object.digest, region))?;
+            let is_live = live.is_some_and(|live| live.key == object);
+            Ok(Retired { revision, object, size, retired_at, is_live })
+        })
+        .collect::<Result<Vec<_>, RowsError>>()?;
+    // The last revision may continue on the next page.
+    if is_cut && let Some(last) = retired.last().map(|retired| retired.revision) {
+        retired.retain(|retired| retired.revision < last);
+    }
+    Ok(StorageView { usage: load(rows, Table::StoreUsage, &table::region_key(region))?.unwrap_or_default(), retired })
+}
+
+pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
+    // After the last region of the digest.
+    let after = query.after.as_ref().map(table::locations_end);
+    let found = rows.scan(Table::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
+    let parse = |(key, _): &(Vec<u8>, Vec<u8>)| {
+        table::parse_location_key(key).ok_or_else(|| RowsError::invalid_key(Table::Locations))
+    };
+    let positions = found.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    // Further regions of the last digest may be on the next page, which therefore begins with that digest.
+    let last = positions.last().filter(|_| found.len() == OBJECTS_PER_PAGE).map(|(digest, _)| *digest);
+    let next = last.and_then(|last| positions.iter().rev().map(|(digest, _)| *digest).find(|digest| *digest != last));
+    let mut objects = Vec::new();
+    for ((key, value), (digest, region)) in found.iter().zip(positions) {
+        if region != query.region || next.is_some() && Some(digest) == last {
+            continue;
+        }
+        let Some(stored) = load(rows, Table::Objects, key)? else { continue };
+        let location = BlobLocation::decode(value).map_err(RowsError::new)?;
+        let references = rows.scan(Table::References, &table::references_prefix(&digest), None, REFERENCES_MAX)?;
+        let mut repositories = Vec::with_capacity(references.len());
+        let mut last_uses = Vec::new();
+        for (key, _) in references {
+            let entry = table::entry_of_reference_key(&key).ok_or_else(|| RowsError::invalid_key(Table::References))?;
+            if query.with_last_use {
+                last_uses.push(last_use(rows, &entry)?);
+            }
+            repositories.push((entry.upstream, entry.repository));
+        }
+        objects.push(ReferencedObject { object: location.key, stored, references: repositories, last_uses });
+    }
+    Ok(ObjectsPage { objects, next })
+}
+
+/// When a repository last used content: at least when it got access to it.
+fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
+    let key = table::entry_key(entry);
+    let needed = load::<EntryUse>(rows, Table::EntryUses, &key)?.map(|needed| needed.at).filter(|at| at.0 > 0);
+    let used = needed.max(single::usage(rows, entry)?.map(|usage| usage.downloaded_at));
+    let Reference::Digest(digest) = &entry.reference else { return Ok(used.unwrap_or_default()) };
+    if let Some(used) = used {
+        return Ok(used);
+    }
+    let key = table::content_key(entry.upstream, &entry.repository, digest);
+    Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
+}
+
+/// Those of `objects` that no location of the region names.
+pub fn unknown_objects(rows: &dyn Rows, region: &RegionId, objects: &[ObjectKey]) -> Result<Vec<ObjectKey>, RowsError> {
+    let mut unknown = Vec::new();
+    for object in objects {
+        let live: Option<BlobLocation> = load(rows, Table::Locations, &table::location_key(&object.digest, region))?;
+        if live.is_none_or(|live| live.key != *object) {
+            unknown.push(*object);
+        }
+    }
+    Ok(unknown)
+}

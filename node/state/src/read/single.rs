@@ -1,0 +1,65 @@
+//! Reads of single rows.
+
+use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, EntryRef, Usage};
+use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
+use roadstead_proto::configuration::upstream::{Base, Upstream};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::metadata::row::{Counters, LastUse};
+use roadstead_proto::wire::Record as _;
+
+use crate::rows::{Rows, RowsError, load};
+use crate::table::{self, Table, id_key};
+
+/// Most regions that are listed for one digest.
+const REGIONS_MAX: usize = 64;
+
+pub fn counters(rows: &dyn Rows) -> Result<Counters, RowsError> {
+    Ok(load(rows, Table::Counters, table::COUNTERS_KEY)?.unwrap_or_default())
+}
+
+pub(crate) fn upstream(rows: &(impl Rows + ?Sized), id: UpstreamId) -> Result<Option<Upstream>, RowsError> {
+    load(rows, Table::Upstreams, &id_key(id.0))
+}
+
+pub fn usage(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<Usage>, RowsError> {
+    load(rows, Table::Usage, &table::entry_key(entry))
+}
+
+/// The live object of a digest in a region.
+pub(crate) fn location(
+    rows: &(impl Rows + ?Sized),
+    digest: &Digest,
+    region: &RegionId,
+) -> Result<Option<BlobLocation>, RowsError> {
+    load(rows, Table::Locations, &table::location_key(digest, region))
+}
+
+/// The live objects of a digest, ordered by region.
+pub(crate) fn locations(rows: &dyn Rows, digest: &Digest) -> Result<Vec<(RegionId, BlobLocation)>, RowsError> {
+    let prefix = table::locations_prefix(digest);
+    let rows = rows.scan(Table::Locations, &prefix, None, REGIONS_MAX)?;
+    let parse = |(key, value): (Vec<u8>, Vec<u8>)| {
+        let region = table::region_of_location_key(&key, prefix.len());
+        let region = region.ok_or_else(|| RowsError::invalid_key(Table::Locations))?;
+        Ok((region, BlobLocation::decode(&value).map_err(RowsError::new)?))
+    };
+    rows.into_iter().map(parse).collect()
+}
+
+/// Content access of (upstream, repository) to a digest; `None` if it is invalidated.
+pub(crate) fn content_access(
+    rows: &(impl Rows + ?Sized),
+    upstream: &Upstream,
+    repository: &RepositoryName,
+    digest: &Digest,
+) -> Result<Option<ContentAccess>, RowsError> {
+    let access: Option<ContentAccess> =
+        load(rows, Table::ContentAccess, &table::content_key(upstream.id, repository, digest))?;
+    Ok(access.filter(|access| access.upstream_epoch == upstream.epoch))
+}
+
+/// Whether an upstream with this registry address delivered the digest.
+pub(crate) fn fetched(rows: &(impl Rows + ?Sized), base: &Base, digest: &Digest) -> Result<bool, RowsError> {
+    Ok(load::<LastUse>(rows, Table::DigestOrigins, &table::digest_origin_key(base, digest))?.is_some())
+}

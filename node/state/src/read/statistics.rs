@@ -1,0 +1,224 @@
+//! Sums statistics. The node does that, so that answers are small although a query reads up to a million counts.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+
+use roadstead_proto::configuration::registry::Registry;
+use roadstead_proto::day::Day;
+use roadstead_proto::image::filter::ImageFilter;
+use roadstead_proto::limits;
+use roadstead_proto::records::statistics::{
+    Counts, HALF_HOURS_PER_DAY, HalfHour, HalfHourCounts, Resolution, Series, StatisticsPage, StatisticsQuery,
+    StatisticsRow,
+};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record as _;
+
+use crate::records::statistics::unpack;
+use crate::rows::{Rows, RowsError, load};
+use crate::table::{self, Labels, Table, id_key};
+
+/// Runs the query. The newest day is read first, so that a limit cuts off the oldest counts.
+pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<StatisticsPage, RowsError> {
+    let mut page = StatisticsPage::default();
+    let Some(mut sums) = Sums::new(query) else { return Ok(page) };
+    let owner = owner_prefix(rows, query)?;
+    let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
+    let end = offset.saturating_add(usize::try_from(query.limit.min(limits::STATISTICS_SUMS_MAX)).unwrap_or_default());
+    let scan_max = if query.series() == Series::Images { limits::IMAGE_SCAN_MAX } else { limits::SERIES_SCAN_MAX };
+    // Days outside this range have no rows.
+    let today = Day::of(super::single::counters(rows)?.now);
+    let last = sums.span.end().day().min(today.after(1));
+    let first = sums.span.start().day().max(last.before(limits::STATISTICS_KEPT_DAYS + 1));
+
+    for day in (first.0..=last.0).rev().map(Day) {
+        if sums.closed.len() > end {
+            break;
+        }
+        if sums.scanned >= scan_max {
+            page.is_cut = true;
+            break;
+        }
+        sums.add_day(rows, day, today, &owner)?;
+        if query.resolution() != Resolution::Total {
+            sums.close(HalfHour::in_day(day, 0));
+        }
+    }
+    sums.close(HalfHour::of(Timestamp(query.from)));
+    page.has_next = sums.closed.len() > end;
+    page.rows = sums.closed.iter().take(end).skip(offset).filter_map(|sum| sum.row(query.series)).collect();
+    Ok(page)
+}
+
+/// The start of the labels of all rows that the query can select: the group and the registry, as far as they are known.
+fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, RowsError> {
+    let registry: Option<Registry> = load(rows, Table::Registries, &id_key(query.registry()))?;
+    let group = query.group.or(registry.map(|registry| registry.group.0));
+    Ok([group, query.registry].into_iter().map_while(|id| id).flat_map(id_key).collect())
+}
+
+struct Sum {
+    start: HalfHour,
+    /// Encoded as in a key. Most labels repeat on every day, so only the sums that are returned get strings.
+    labels: Vec<u8>,
+    counts: Counts,
+}
+
+impl Sum {
+    fn row(&self, series: i32) -> Option<StatisticsRow> {
+        let labels = Labels::parse(&self.labels)?;
+        let id = |id| (id != 0).then_some(id);
+        Some(StatisticsRow {
+            start: self.start.start().0,
+            series,
+            group: id(labels.group),
+            registry: id(labels.registry),
+            upstream: id(labels.upstream),
+            repository: labels.repository.to_owned(),
+            tag: labels.tag.to_owned(),
+            account: labels.account.to_owned(),
+            rule: labels.rule.to_owned(),
+            counts: Some(self.counts),
+        })
+    }
+}
+
+struct Sums<'a> {
+    query: &'a StatisticsQuery,
+    image: Option<ImageFilter>,
+    span: RangeInclusive<HalfHour>,
+    /// The length of a period, in half hours.
+    period: u8,
+    /// By encoded labels: the periods of the day that is being read, or the one period of a total.
+    open: HashMap<Vec<u8>, Vec<Counts>>,
+    /// In the order of the answer.
+    closed: Vec<Sum>,
+    /// Rows and half hours that were read.
+    scanned: usize,
+}
+
+impl<'a> Sums<'a> {
+    /// `None` if the query can select nothing.
+    fn new(query: &'a StatisticsQuery) -> Option<Self> {
+        let last = query.to.checked_sub(1).filter(|last| *last >= query.from)?;
+        Some(Self {
+            query,
+            image: query.image.as_deref().map(str::parse).transpose().ok()?,
+            span: HalfHour::of(Timestamp(query.from))..=HalfHour::of(Timestamp(last)),
+            period: match query.resolution() {
+                Resolution::HalfHour => 1,
+                Resolution::Hour => 2,
+                Resolution::Day | Resolution::Total => HALF_HOURS_PER_DAY,
+            },
+            open: HashMap::new(),
+            closed: Vec::new(),
+            scanned: 0,
+        })
+    }
+
+    fn table(&self, day: Day, today: Day) -> Table {
+        let is_whole =
+            [0, HALF_HOURS_PER_DAY - 1].iter().all(|index| self.span.contains(&HalfHour::in_day(day, *index)));
+        let has_half_hours = self.query.series().has_half_hours() && day >= today.before(limits::HALF_HOURS_KEPT_DAYS);
+        if self.query.reads_days() && (is_whole || !has_half_hours) {
+            Table::StatisticsByDay
+        } else {
+            Table::StatisticsByHalfHour
+        }
+    }
+
+    fn add_day(&mut self, rows: &dyn Rows, day: Day, today: Day, owner: &[u8]) -> Result<(), RowsError> {
+        let table = self.table(day, today);
+        let prefix = table::series_prefix(day, self.query.series());
+        let stored = rows.scan(table, &[&prefix, owner].concat(), None, usize::MAX)?;
+        self.scanned += stored.len();
+        let mut whole_days = Vec::new();
+        for (key, value) in &stored {
+            let labels = Labels::parse(&key[prefix.len()..]).ok_or_else(|| RowsError::invalid_key(table))?;
+            if table == Table::StatisticsByDay {
+                whole_days.push((labels, Counts::decode(value).map_err(RowsError::new)?));
+            } else if self.selects(&labels) {
+                let mut half_hours = unpack(&HalfHourCounts::decode(value).map_err(RowsError::new)?)?;
+                self.scanned += half_hours.len();
+                half_hours.retain(|(index, _)| self.span.contains(&HalfHour::in_day(day, *index)));
+                self.add(labels, &half_hours);
+            }
+        }
+        let is_same_account = |one: &Labels<'_>, other: &Labels<'_>| Labels { tag: other.tag, ..*one } == *other;
+        whole_days.chunk_by_mut(|one, other| is_same_account(&one.0, &other.0)).for_each(attribute_to_tags);
+        for (labels, counts) in whole_days {
+            if self.selects(&labels) {
+                self.add(labels, &[(0, counts)]);
+            }
+        }
+        Ok(())
+    }
+
+    fn selects(&self, labels: &Labels<'_>) -> bool {
+        let is_image = |filter: &ImageFilter| {
+            let suffix = if labels.tag.is_empty() { String::new() } else { format!(":{}", labels.tag) };
+            !labels.repository.is_empty() && filter.matches(labels.repository, &suffix)
+        };
+        self.query.registry.is_none_or(|id| id == labels.registry)
+            && self.query.upstream.is_none_or(|id| id == labels.upstream)
+            && self.image.as_ref().is_none_or(is_image)
+    }
+
+    fn add(&mut self, labels: Labels<'_>, half_hours: &[(u8, Counts)]) {
+        fn kept<T: Default>(is_kept: bool, label: T) -> T {
+            if is_kept { label } else { T::default() }
+        }
+        let query = self.query;
+        let labels = Labels {
+            group: kept(query.by_group, labels.group),
+            registry: kept(query.by_registry, labels.registry),
+            upstream: kept(query.by_upstream, labels.upstream),
+            repository: kept(query.by_image, labels.repository),
+            account: kept(query.by_account, labels.account),
+            tag: kept(query.by_image, labels.tag),
+            rule: labels.rule,
+        };
+        let empty = || vec![Counts::default(); (HALF_HOURS_PER_DAY / self.period).into()];
+        let periods = self.open.entry(labels.key(&[])).or_insert_with(empty);
+        for (index, counts) in half_hours {
+            periods[usize::from(index / self.period)].add(*counts);
+        }
+    }
+
+    /// Moves the open periods to the answer. The first of them begins at `first`.
+    fn close(&mut self, first: HalfHour) {
+        let mut sums = Vec::new();
+        for (labels, periods) in std::mem::take(&mut self.open) {
+            for (start, counts) in (first.0..).step_by(self.period.into()).map(HalfHour).zip(periods) {
+                if !counts.is_zero() && (counts.has_faults() || !self.query.only_faults) {
+                    sums.push(Sum { start, labels: labels.clone(), counts });
+                }
+            }
+        }
+        let rank = |Sum { start, counts, .. }: &Sum| {
+            Reverse((*start, self.query.most_pulled_first.then_some((counts.pulls, counts.served_bytes))))
+        };
+        // The labels break ties, so that pages are consistent with each other.
+        sums.sort_unstable_by(|one, other| (rank(one), &one.labels).cmp(&(rank(other), &other.labels)));
+        self.closed.append(&mut sums);
+    }
+}
+
+/// Moves pulls by digest to the tags that the account has looked up without a pull. `rows` are those of one account in one
+/// repository on one day, the row without a tag first.
+///
+/// A client resolves a tag, and then downloads the manifest by its digest. If a load balancer sends these requests to different
+/// gateways, one counts a lookup and the other a pull without a tag. Several such tags get equal shares, up to their lookups.
+fn attribute_to_tags(rows: &mut [(Labels<'_>, Counts)]) {
+    let [(Labels { tag: "", .. }, by_digest), tags @ ..] = rows else { return };
+    let unmatched = |counts: &Counts| counts.tag_lookups.saturating_sub(counts.pulls);
+    tags.sort_by_key(|(_, counts)| unmatched(counts));
+    for (tags_left, (_, counts)) in (1..=tags.len() as u64).rev().zip(tags) {
+        let pulls = unmatched(counts).min(by_digest.pulls.div_ceil(tags_left));
+        let hits = pulls.min(by_digest.hits);
+        by_digest.pulls -= pulls;
+        by_digest.hits -= hits;
+        counts.add(Counts { pulls, hits, ..Counts::default() });
+    }
+}

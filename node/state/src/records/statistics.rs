@@ -1,0 +1,100 @@
+//! Adds the counts that gateways report to the statistics.
+//!
+//! Both tables have one row for each day and set of labels. A row of `Table::StatisticsByHalfHour` has the half hours of its day
+//! inside, because a row for each half hour would make a query about 40 days read 48 times as many rows.
+//!
+//! Clients choose the labels, so each series has a limited number of rows a day. A group may have at most as many of them as are
+//! still free. A single group therefore gets at most half, and the more groups there are, the more equal their shares.
+
+use std::collections::BTreeMap;
+
+use roadstead_proto::configuration::registry::Registry;
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::records::statistics::{Counts, HalfHour, HalfHourCounts, RowCount, Series, StatisticsRow};
+use roadstead_proto::time::Timestamp;
+
+use crate::rows::{RowsError, load, store};
+use crate::table::{self, Labels, Table, id_key};
+use crate::{ApplyError, Context};
+
+/// Ignores the counts of deleted registries, and of series that this version does not know.
+pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Result<Outcome, ApplyError> {
+    let now = context.counters.now;
+    for row in rows {
+        let registry: Option<Registry> = load(context.rows, Table::Registries, &id_key(row.registry()))?;
+        let (Some(registry), Ok(series)) = (registry, Series::try_from(row.series)) else { continue };
+        let mut half_hour = HalfHour::of(Timestamp(row.start));
+        let mut counts = row.counts();
+        // The clock of a gateway may be a little ahead. Rows of a day far in the future would outlive all others.
+        if half_hour.day() > Day::of(now).after(1) {
+            half_hour = HalfHour::of(now);
+            counts.last_pulled_at = counts.last_pulled_at.min(now.0);
+        }
+        let labels = Labels {
+            group: registry.group.0,
+            registry: registry.id.0,
+            upstream: row.upstream(),
+            repository: &row.repository,
+            account: &row.account,
+            tag: &row.tag,
+            rule: &row.rule,
+        };
+        let key = key_within_limit(context, half_hour.day(), series, labels)?;
+        if series.has_days() {
+            add_to_day(context, &key, counts)?;
+        }
+        if series.has_half_hours() {
+            add_to_half_hour(context, &key, half_hour, counts)?;
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// The key of the row with these labels, if it exists or may be added. Otherwise the key of an overflow row, which has only labels
+/// whose number the configuration limits.
+fn key_within_limit(
+    context: &mut Context<'_>,
+    day: Day,
+    series: Series,
+    labels: Labels<'_>,
+) -> Result<Vec<u8>, RowsError> {
+    let prefix = table::series_prefix(day, series);
+    let key = labels.key(&prefix);
+    let upstream = if series.has_days() { 0 } else { labels.upstream };
+    let overflow = Labels { group: labels.group, registry: labels.registry, upstream, ..Labels::default() };
+    let table = if series.has_days() { Table::StatisticsByDay } else { Table::StatisticsByHalfHour };
+    if labels == overflow || context.rows.get(table, &key)?.is_some() {
+        return Ok(key);
+    }
+
+    let count_keys = [None, Some(labels.group)].map(|group| table::row_count_key(day, series, group));
+    let count = |key: &[u8]| load::<RowCount>(context.rows, table, key).map(|count| count.unwrap_or_default().rows);
+    let [of_all, of_group] = [count(&count_keys[0])?, count(&count_keys[1])?];
+    let max = if series == Series::Images { limits::IMAGE_ROWS_MAX } else { limits::SERIES_ROWS_MAX };
+    if of_group >= max.saturating_sub(of_all) {
+        return Ok(overflow.key(&prefix));
+    }
+    for (key, rows) in count_keys.iter().zip([of_all, of_group]) {
+        store(context.rows, table, key, &RowCount { rows: rows + 1 })?;
+    }
+    Ok(key)
+}
+
+fn add_to_day(context: &mut Context<'_>, key: &[u8], counts: Counts) -> Result<(), RowsError> {
+    let mut sum: Counts = load(context.rows, Table::StatisticsByDay, key)?.unwrap_or_default();
+    sum.add(counts);
+    store(context.rows, Table::StatisticsByDay, key, &sum)
+}
+
+fn add_to_half_hour(context: &mut Context<'_>, key: &[u8], at: HalfHour, counts: Counts) -> Result<(), RowsError> {
+    let packed = load(context.rows, Table::StatisticsByHalfHour, key)?.unwrap_or_default();
+    let mut half_hours: BTreeMap<u8, Counts> = unpack(&packed)?.into_iter().collect();
+    half_hours.entry(at.index()).or_default().add(counts);
+    store(context.rows, Table::StatisticsByHalfHour, key, &HalfHourCounts::pack(half_hours))
+}
+
+pub(crate) fn unpack(packed: &HalfHourCounts) -> Result<Vec<(u8, Counts)>, RowsError> {
+    packed.unpack().ok_or_else(|| RowsError::new("invalid half hours in table `statistics by half hour`"))
+}

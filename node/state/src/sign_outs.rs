@@ -1,0 +1,35 @@
+//! The sessions of the web interface that were signed out. They are no part of the configuration, which every gateway loads
+//! after each change.
+
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::time::Timestamp;
+
+use crate::rows::{Rows, RowsError};
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context};
+
+/// If an owner has this many rows, its sessions before the first one count as signed out too. So that row replaces the older ones.
+const SIGN_OUTS_OF_AN_OWNER_MAX: usize = 32;
+
+fn prefix(owner: &str) -> Vec<u8> {
+    [owner.as_bytes(), &[0]].concat()
+}
+
+fn key(owner: &str, ends_at: Timestamp) -> Vec<u8> {
+    [&prefix(owner)[..], &id_key(ends_at.0)].concat()
+}
+
+pub(super) fn add(context: &mut Context<'_>, owner: &str, ends_at: Timestamp) -> Result<Outcome, ApplyError> {
+    context.rows.put(Table::SignOuts, &key(owner, ends_at), &[])?;
+    let rows = context.rows.scan(Table::SignOuts, &prefix(owner), None, usize::MAX)?;
+    if rows.len() > SIGN_OUTS_OF_AN_OWNER_MAX {
+        context.rows.delete(Table::SignOuts, &rows[0].0)?;
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) fn contain(rows: &dyn Rows, owner: &str, ends_at: Timestamp) -> Result<bool, RowsError> {
+    let session = key(owner, ends_at);
+    let rows = rows.scan(Table::SignOuts, &prefix(owner), None, usize::MAX)?;
+    Ok(rows.iter().any(|(key, _)| *key == session) || (rows.len() == SIGN_OUTS_OF_AN_OWNER_MAX && session < rows[0].0))
+}

@@ -1,0 +1,293 @@
+//! Stored objects: which are live, which are retired, and the space that they take.
+//!
+//! An object is live while [`Table::Locations`] names it. It is retired when the last repository loses access to its digest, when
+//! another object replaces it, when it is evicted, or when its record comes too late. Gateways delete retired objects.
+//!
+//! Invariants: each content access has a reference; each location has a row in
+//! [`Table::Objects`] and a place in the [eviction order](super::eviction_order); the content of a manifest does not come before the
+//! manifest in the eviction order, unless the manifest is protected or no client has read the content, so that whole images are
+//! evicted, manifest first; [`Table::StoreUsage`] is the sum of the rows.
+
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::{BlobLocation, ContentKind, ObjectKey};
+use roadstead_proto::cache::lease::FetchedContent;
+use roadstead_proto::cache::object::{EvictionPosition, RetiredObject, SizedObject, StoreUsage, StoredObject};
+use roadstead_proto::configuration::registry::{GroupId, RegionId};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::time::Timestamp;
+
+use super::eviction_order;
+use crate::rows::{load, store};
+use crate::table::{self, Table};
+use crate::{ApplyError, Context, read};
+
+/// A blob keeps its position in the eviction order for downloads within this time, which saves three writes for each.
+const DOWNLOAD_PRECISION: Duration = Duration::from_secs(60);
+/// A use of an image is recorded again after this part of the time until unused images are evicted. Otherwise, images in use would be
+/// evicted too.
+const USES_UNTIL_EVICTION: u32 = 16;
+
+/// Makes a delivered object the live one of its region, unless the region has another. The other one of the two is retired.
+pub(crate) fn record(
+    context: &mut Context<'_>,
+    fetched: &FetchedContent,
+    is_unread: bool,
+) -> Result<BlobLocation, ApplyError> {
+    let object = fetched.object;
+    let region = &fetched.region;
+    let mut group = fetched.group;
+    match read::location(context.rows, &object.digest, region)? {
+        Some(live) if fetched.unreadable != Some(live.key.token) => {
+            if live.key != object {
+                retire(context, region, object, fetched.size)?;
+            }
+            return Ok(live);
+        }
+        Some(replaced) => {
+            // A repair may go through the registry of another group.
+            group = stored(context, region, &object.digest)?.map_or(group, |object| object.group);
+            retire_live(context, region, &replaced)?;
+        }
+        None => {}
+    }
+    let now = context.counters.now;
+    let location = BlobLocation { key: object, size: fetched.size, stored_at: now };
+    store(context.rows, Table::Locations, &table::location_key(&object.digest, region), &location)?;
+    let FetchedContent { size, kind, .. } = *fetched;
+    let stored = StoredObject { size, kind, last_used: now, protected_position: None, group, is_unread };
+    store(context.rows, Table::Objects, &table::location_key(&object.digest, region), &stored)?;
+    eviction_order::replace(context, region, &object.digest, None, Some(&stored))?;
+    change_usage(context, region, |usage| StoreUsage {
+        live_objects: usage.live_objects + 1,
+        live_bytes: usage.live_bytes.saturating_add(size),
+        ..usage
+    })?;
+    Ok(location)
+}
+
+/// Retires an object that no location names, such as one whose record came too late.
+pub(crate) fn retire_unless_live(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    object: ObjectKey,
+    size: u64,
+) -> Result<(), ApplyError> {
+    if read::location(context.rows, &object.digest, region)?.is_some_and(|live| live.key == object) {
+        return Ok(());
+    }
+    retire(context, region, object, size)
+}
+
+pub(super) fn usage(context: &Context<'_>, region: &RegionId) -> Result<StoreUsage, ApplyError> {
+    Ok(load(context.rows, Table::StoreUsage, &table::region_key(region))?.unwrap_or_default())
+}
+
+fn change_usage(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    change: impl FnOnce(StoreUsage) -> StoreUsage,
+) -> Result<(), ApplyError> {
+    let usage = change(usage(context, region)?);
+    Ok(store(context.rows, Table::StoreUsage, &table::region_key(region), &usage)?)
+}
+
+pub(super) fn stored(
+    context: &Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+) -> Result<Option<StoredObject>, ApplyError> {
+    Ok(load(context.rows, Table::Objects, &table::location_key(digest, region))?)
+}
+
+/// Removes the location of a live object and retires it.
+pub(super) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &BlobLocation) -> Result<(), ApplyError> {
+    let digest = &live.key.digest;
+    let key = table::location_key(digest, region);
+    context.rows.delete(Table::Locations, &key)?;
+    if let Some(object) = load::<StoredObject>(context.rows, Table::Objects, &key)? {
+        context.rows.delete(Table::Objects, &key)?;
+        eviction_order::replace(context, region, digest, Some(&object), None)?;
+        change_usage(context, region, |usage| StoreUsage {
+            live_objects: usage.live_objects.saturating_sub(1),
+            live_bytes: usage.live_bytes.saturating_sub(object.size),
+            ..usage
+        })?;
+    }
+    retire(context, region, live.key, live.size)
+}
+
+fn retire(context: &mut Context<'_>, region: &RegionId, object: ObjectKey, size: u64) -> Result<(), ApplyError> {
+    let key = table::retired_key(region, context.revision, &object);
+    if context.rows.get(Table::RetiredObjects, &key)?.is_some() {
+        return Ok(());
+    }
+    store(context.rows, Table::RetiredObjects, &key, &RetiredObject { size, retired_at: context.counters.now })?;
+    change_usage(context, region, |usage| StoreUsage {
+        retired_objects: usage.retired_objects + 1,
+        retired_bytes: usage.retired_bytes.saturating_add(size),
+        ..usage
+    })
+}
+
+/// Lets an object count for another group.
+pub(super) fn change_group(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+    object: StoredObject,
+    group: GroupId,
+) -> Result<(), ApplyError> {
+    replace(context, region, digest, object, StoredObject { group, ..object })
+}
+
+/// How long a recorded use of an image counts until the next one is recorded: less if unused images are evicted soon.
+pub(crate) fn use_interval(context: &Context<'_>, region: &RegionId) -> Result<Duration, ApplyError> {
+    let Some(until) = usage(context, region)?.evicted_until else { return Ok(limits::LAST_USED_INTERVAL) };
+    let kept = context.counters.now.since(until);
+    Ok((kept / USES_UNTIL_EVICTION).clamp(DOWNLOAD_PRECISION, limits::LAST_USED_INTERVAL))
+}
+
+/// When an object was last used in a region, as far as recorded.
+pub(crate) fn last_used(
+    context: &Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+) -> Result<Option<Timestamp>, ApplyError> {
+    Ok(stored(context, region, digest)?.map(|object| object.last_used))
+}
+
+/// Records a use of an object in a region: of a manifest, or of content together with its manifest.
+pub(crate) fn record_use(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+    at: Timestamp,
+) -> Result<(), ApplyError> {
+    match stored(context, region, digest)? {
+        Some(object) if at > object.last_used => move_to(context, region, digest, object, at),
+        _ => Ok(()),
+    }
+}
+
+/// Records that a blob was downloaded, or that a warm-up needs it. Manifests are used together with their content, by
+/// [`crate::cache::last_used`].
+pub(crate) fn record_download(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+    at: Timestamp,
+    is_download: bool,
+) -> Result<(), ApplyError> {
+    let is_due =
+        |object: &StoredObject| object.is_unread || (is_download && at >= object.last_used.after(DOWNLOAD_PRECISION));
+    match stored(context, region, digest)?.filter(|object| object.kind == ContentKind::Blob && is_due(object)) {
+        Some(object) => {
+            let read = StoredObject { is_unread: false, ..moved_to(object, object.last_used.max(at)) };
+            replace(context, region, digest, object, read)
+        }
+        None => Ok(()),
+    }
+}
+
+/// Changes the last use of an object, and with it the position in the eviction order.
+fn move_to(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+    object: StoredObject,
+    last_used: Timestamp,
+) -> Result<(), ApplyError> {
+    replace(context, region, digest, object, moved_to(object, last_used))
+}
+
+fn moved_to(object: StoredObject, last_used: Timestamp) -> StoredObject {
+    let protected_position = object.protected_position.map(|_| EvictionPosition::protected(last_used));
+    StoredObject { last_used, protected_position, ..object }
+}
+
+/// Moves an object that an eviction found protected behind all others in the eviction order.
+pub(super) fn protect(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+    object: StoredObject,
+) -> Result<(), ApplyError> {
+    // The others of the group come first, also those that a client has read.
+    let protected_position = Some(EvictionPosition::protected(object.last_used));
+    replace(context, region, digest, object, StoredObject { protected_position, is_unread: false, ..object })
+}
+
+/// Returns protected objects to their places in the eviction order, at most `limit`. Returns their number.
+pub(super) fn forget_protected(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    limit: usize,
+) -> Result<usize, ApplyError> {
+    let protected = eviction_order::protected(context, region, limit)?;
+    for digest in &protected {
+        if let Some(object) = stored(context, region, digest)? {
+            replace(context, region, digest, object, StoredObject { protected_position: None, ..object })?;
+        }
+    }
+    Ok(protected.len())
+}
+
+/// Records the last use of an evicted object, unless one that was used later has been evicted before.
+pub(super) fn record_evicted(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    last_used: Timestamp,
+) -> Result<(), ApplyError> {
+    let now = context.counters.now;
+    change_usage(context, region, |usage| StoreUsage {
+        evicted_until: usage.evicted_until.max(Some(last_used)).min(Some(now)),
+        ..usage
+    })
+}
+
+fn replace(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    digest: &Digest,
+    before: StoredObject,
+    after: StoredObject,
+) -> Result<(), ApplyError> {
+    eviction_order::replace(context, region, digest, Some(&before), Some(&after))?;
+    Ok(store(context.rows, Table::Objects, &table::location_key(digest, region), &after)?)
+}
+
+/// Retires objects that no location names.
+pub(crate) fn retire_objects(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    objects: &[SizedObject],
+) -> Result<Outcome, ApplyError> {
+    for SizedObject { object, size } in objects {
+        retire_unless_live(context, region, *object, *size)?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Removes retired objects that were deleted from the store.
+pub(crate) fn forget(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    objects: &[(Revision, ObjectKey)],
+) -> Result<Outcome, ApplyError> {
+    for (revision, object) in objects {
+        let key = table::retired_key(region, *revision, object);
+        if let Some(retired) = load::<RetiredObject>(context.rows, Table::RetiredObjects, &key)? {
+            context.rows.delete(Table::RetiredObjects, &key)?;
+            change_usage(context, region, |usage| StoreUsage {
+                retired_objects: usage.retired_objects.saturating_sub(1),
+                retired_bytes: usage.retired_bytes.saturating_sub(retired.size),
+                ..usage
+            })?;
+        }
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,295 @@
+//! The daily sweep: removes rows that have expired, or whose subject no longer exists.
+//!
+//! The commands that make a row obsolete often cannot find it, or would have to remove too many. So the sweep reads these
+//! tables completely, a thousand rows per command. Its progress is stored, so that any gateway can continue it.
+//!
+//! The clock may be ahead. Tokens, tags and statistics cannot be restored, so their age counts only up to a confirmed time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey, Usage};
+use roadstead_proto::configuration::registry::{Link, UpstreamId};
+use roadstead_proto::configuration::token::Token;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::row::{EntryUse, Purge, SweepProgress};
+use roadstead_proto::records::story::{STORY_KEPT, Story};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+
+use crate::cache::{entries, last_used};
+use crate::configuration::{links, tokens};
+use crate::records::stories;
+use crate::rows::{RowsError, load, store};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// How long an expired token is listed, so that an operator finds the reason for refused sign-ins.
+const EXPIRED_TOKEN_KEPT: Duration = DAY.saturating_mul(7);
+/// Longer than any download. Results that began before a purge without a row are all discarded.
+const PURGE_KEPT: Duration = DAY.saturating_mul(7);
+/// How long an unused tag without a manifest is kept if it reserves no name. The order of upstreams may change for some time.
+const EMPTY_TAG_KEPT: Duration = DAY.saturating_mul(30);
+/// How long an unused invalidated tag reserves its name. No quota counts such tags, and no cleanup finds them.
+const RESERVED_TAG_KEPT: Duration = DAY.saturating_mul(400);
+/// How long the use of an entry that is not cached is kept. Its download may still be running.
+const UNCACHED_USE_KEPT: Duration = DAY;
+
+/// In the order in which they are examined: routes and uses become obsolete with their tag.
+const TABLES: [Table; 13] = [
+    Table::StatisticsByDay,
+    Table::StatisticsByHalfHour,
+    Table::Tokens,
+    Table::SignOuts,
+    Table::EntryCounts,
+    Table::Purges,
+    Table::Tags,
+    Table::Routes,
+    Table::Usage,
+    Table::EntryUses,
+    Table::DigestOrigins,
+    Table::Stories,
+    Table::MissingSignatures,
+];
+
+/// The key of the one row of `Table::Sweep`.
+const PROGRESS_KEY: &[u8] = &[];
+
+/// Examines the next rows. Begins a new sweep if the last one is complete, and began on another day.
+pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Outcome, ApplyError> {
+    let confirmed = confirmed.min(context.counters.now);
+    let today = Day::of(context.counters.now);
+    let is_current = |progress: &SweepProgress| progress.day == today && progress.confirmed_day >= Day::of(confirmed);
+    let progress = match load::<SweepProgress>(context.rows, Table::Sweep, PROGRESS_KEY)? {
+        Some(progress) if progress.table != 0 => progress,
+        Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
+        _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
+    };
+    let table = progress.table;
+    let mut after = progress.after.clone();
+    let mut tables = TABLES.into_iter().skip_while(|other| u32::from(other.id()) != table).peekable();
+    let mut sweep = Sweep::new(context, confirmed)?;
+    let mut left = limits::CLEANUP_STEP;
+    let mut removed = 0;
+    while let Some(&table) = tables.peek()
+        && left > 0
+    {
+        let mut rows = context.rows.scan(table, &[], after.as_deref(), left)?;
+        if let Some(kept) = kept_days(table) {
+            // The keys begin with the day, so no later row is obsolete either.
+            let oldest = id_key(day_of_statistics(context, confirmed)?.before(kept).0.into());
+            rows.retain(|(key, _)| key[..] < oldest[..]);
+        }
+        for (key, value) in &rows {
+            removed += u64::from(sweep.remove_if_obsolete(context, table, key, value)?);
+        }
+        left -= rows.len();
+        after = rows.pop().map(|(key, _)| key).filter(|_| left == 0);
+        tables.next_if(|_| left > 0);
+    }
+    let table = tables.peek().map_or(0, |table| table.id().into());
+    let progress = SweepProgress { table, after, ..progress };
+    store(context.rows, Table::Sweep, PROGRESS_KEY, &progress)?;
+    Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
+}
+
+/// How many days the rows of a table are kept, if its keys begin with a day.
+fn kept_days(table: Table) -> Option<u32> {
+    match table {
+        Table::StatisticsByDay => Some(limits::STATISTICS_KEPT_DAYS),
+        Table::StatisticsByHalfHour => Some(limits::HALF_HOURS_KEPT_DAYS),
+        _ => None,
+    }
+}
+
+/// The day up to which the age of statistics counts. That is today also without a confirmation, if pulls were counted on both days
+/// before: each day adds rows, and a clock that is wrong for a moment does not pass through three days.
+fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day, RowsError> {
+    let today = Day::of(context.counters.now);
+    for day in [today.before(1), today.before(2)] {
+        if context.rows.scan(Table::StatisticsByDay, &id_key(day.0.into()), None, 1)?.is_empty() {
+            return Ok(Day::of(confirmed));
+        }
+    }
+    Ok(today)
+}
+
+/// Runs between the daily sweeps. No quota counts routes, so a group could fill the metadata by creating and deleting registries.
+fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
+    let mut after = None;
+    while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
+        let registry = key.first_chunk::<8>().ok_or_else(|| RowsError::invalid_key(Table::Routes))?;
+        if !exists(context, Table::Registries, registry)? {
+            let routes = context.rows.scan(Table::Routes, registry, None, limits::CLEANUP_STEP)?;
+            routes.iter().try_for_each(|(key, _)| context.rows.delete(Table::Routes, key))?;
+            return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
+        }
+        // No repository name contains this byte.
+        after = Some([&registry[..], &[u8::MAX]].concat());
+    }
+    Ok(Outcome::Swept { rows: 0, is_complete: true })
+}
+
+/// What one step has read of the configuration.
+struct Sweep {
+    confirmed: Timestamp,
+    links: Vec<Link>,
+    /// The upstreams that are not the last one of some registry. Their tags keep lower upstreams from delivering these names.
+    reserving: BTreeSet<UpstreamId>,
+    /// `None` for a deleted upstream.
+    epochs: BTreeMap<UpstreamId, Option<Epoch>>,
+}
+
+impl Sweep {
+    fn new(context: &Context<'_>, confirmed: Timestamp) -> Result<Self, ApplyError> {
+        let links = links::all(context)?;
+        let positions: BTreeSet<_> = links.iter().map(|link| (link.registry, link.position)).collect();
+        let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position + 1));
+        let reserving = links.iter().filter(has_lower).map(|link| link.upstream).collect();
+        Ok(Self { confirmed, links, reserving, epochs: BTreeMap::new() })
+    }
+
+    /// Returns whether the row was removed.
+    fn remove_if_obsolete(
+        &mut self,
+        context: &mut Context<'_>,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<bool, ApplyError> {
+        let now = context.counters.now;
+        let is_older = |at: Timestamp, kept: Duration| now.since(at) > kept;
+        let parsed = |entry: Option<EntryRef>| entry.ok_or_else(|| RowsError::invalid_key(table));
+        let is_obsolete = match table {
+            Table::StatisticsByDay | Table::StatisticsByHalfHour => true,
+            Table::Tokens => {
+                let token: Token = decode(value)?;
+                let is_obsolete = token.expires_at.is_some_and(|at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT);
+                if is_obsolete {
+                    tokens::revoke(context, token.id)?;
+                }
+                is_obsolete
+            }
+            Table::SignOuts => key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0),
+            Table::EntryCounts => !exists(context, Table::Upstreams, key)?,
+            Table::Purges => {
+                let purge: Purge = decode(value)?;
+                let is_obsolete = is_older(purge.at, PURGE_KEPT);
+                if is_obsolete {
+                    self.apply_purge(context, &parsed(table::entry_of_key(key))?, purge)?;
+                }
+                is_obsolete
+            }
+            Table::Tags => {
+                let entry = parsed(table::entry_of_tag_key(key))?;
+                let is_obsolete = self.is_obsolete_tag(context, &entry, &decode(value)?)?;
+                if is_obsolete {
+                    entries::remove(context, &entry, &self.links)?;
+                }
+                is_obsolete
+            }
+            Table::MissingSignatures => {
+                let entry = parsed(table::entry_of_tag_key(key))?;
+                let subject =
+                    entry.reference.tag().and_then(Tag::subject).ok_or_else(|| RowsError::invalid_key(table))?;
+                !exists(
+                    context,
+                    Table::ContentAccess,
+                    &table::content_key(entry.upstream, &entry.repository, &subject),
+                )?
+            }
+            Table::Routes => {
+                // The key of a tag is that of its route, with the upstream in place of the registry.
+                let (registry, name) = key.split_first_chunk::<8>().ok_or_else(|| RowsError::invalid_key(table))?;
+                let tag = [&id_key(decode::<Route>(value)?.upstream.0), name].concat();
+                !exists(context, Table::Registries, registry)? || !exists(context, Table::Tags, &tag)?
+            }
+            Table::Usage | Table::EntryUses => {
+                let at = match table {
+                    Table::Usage => decode::<Usage>(value)?.downloaded_at,
+                    _ => decode::<EntryUse>(value)?.at,
+                };
+                is_older(at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &parsed(table::entry_of_key(key))?)?
+            }
+            Table::DigestOrigins => {
+                // The digest follows the address, and is the prefix of the keys of its locations.
+                let digest = key.splitn(2, |byte| *byte == 0).nth(1).ok_or_else(|| RowsError::invalid_key(table))?;
+                context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
+            }
+            Table::Stories => {
+                let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
+                return Ok(stories::remove_if(context, key, value, has_expired)?);
+            }
+            _ => false,
+        };
+        if is_obsolete {
+            context.rows.delete(table, key)?;
+        }
+        Ok(is_obsolete)
+    }
+
+    /// Makes the effects of a purge independent of its row: on late results, and on earlier answers that the tag is not here.
+    fn apply_purge(&self, context: &mut Context<'_>, entry: &EntryRef, purge: Purge) -> Result<(), ApplyError> {
+        context.counters.last_swept_purge = context.counters.last_swept_purge.max(purge.epoch);
+        let Some(tag) = entry.reference.tag() else { return Ok(()) };
+        for link in self.links.iter().filter(|link| link.upstream == entry.upstream) {
+            let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
+            let key = table::route_key(&key);
+            if let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? {
+                route.not_here.retain(|absence| absence.upstream != entry.upstream || purge.at < absence.asked_at);
+                store(context.rows, Table::Routes, &key, &route)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_obsolete_tag(&mut self, context: &Context<'_>, entry: &EntryRef, tag: &TagEntry) -> Result<bool, ApplyError> {
+        let Some(epoch) = self.epoch(context, entry.upstream)? else { return Ok(true) };
+        let is_invalidated = tag.upstream_epoch != epoch;
+        let kept = match (self.reserving.contains(&entry.upstream), is_invalidated) {
+            // It counts in the quota of its group.
+            (true, false) => return Ok(false),
+            (true, true) => RESERVED_TAG_KEPT,
+            (false, _) => EMPTY_TAG_KEPT,
+        };
+        let manifest = table::content_key(entry.upstream, &entry.repository, &tag.digest);
+        if !is_invalidated && exists(context, Table::ContentAccess, &manifest)? {
+            return Ok(false);
+        }
+        Ok(self.confirmed.since(last_used::at(context, entry, tag.checked_at)?) > kept)
+    }
+
+    fn epoch(&mut self, context: &Context<'_>, id: UpstreamId) -> Result<Option<Epoch>, ApplyError> {
+        if let Some(epoch) = self.epochs.get(&id) {
+            return Ok(*epoch);
+        }
+        let epoch = load::<Upstream>(context.rows, Table::Upstreams, &id_key(id.0))?.map(|upstream| upstream.epoch);
+        self.epochs.insert(id, epoch);
+        Ok(epoch)
+    }
+}
+
+/// Whether an entry is cached, or a cached manifest names it. Its rows are then removed with it, or with the manifest.
+fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, RowsError> {
+    match &entry.reference {
+        Reference::Tag(tag) => exists(context, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, tag)),
+        Reference::Digest(digest) => {
+            let key = table::content_key(entry.upstream, &entry.repository, digest);
+            Ok(exists(context, Table::ContentAccess, &key)? || exists(context, Table::Descriptors, &key)?)
+        }
+    }
+}
+
+fn exists(context: &Context<'_>, table: Table, key: &[u8]) -> Result<bool, RowsError> {
+    Ok(context.rows.get(table, key)?.is_some())
+}
+
+fn decode<R: Record>(value: &[u8]) -> Result<R, RowsError> {
+    R::decode(value).map_err(RowsError::new)
+}

@@ -1,0 +1,340 @@
+//! Builds and parses the keys of rows.
+
+use std::str::FromStr;
+
+use roadstead_proto::cache::entry::{ContentKind, EntryRef, ObjectKey, TagKey};
+use roadstead_proto::cache::lease::{LeaseKey, SessionId};
+use roadstead_proto::cache::object::EvictionPosition;
+use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
+use roadstead_proto::configuration::upstream::Base;
+use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
+use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::time::Timestamp;
+
+/// The key of the one row of `Table::Counters`.
+pub const COUNTERS_KEY: &[u8] = &[];
+
+/// The key of the one row of `Table::GitLab`.
+pub const GITLAB_KEY: &[u8] = &[];
+
+/// The key of a row that is identified by its id.
+pub fn id_key(id: u64) -> [u8; 8] {
+    id.to_be_bytes()
+}
+
+/// Builds a key from its parts.
+#[derive(Default)]
+struct Key(Vec<u8>);
+
+impl Key {
+    fn id(mut self, id: u64) -> Self {
+        self.0.extend_from_slice(&id.to_be_bytes());
+        self
+    }
+
+    fn text(mut self, text: &str) -> Self {
+        self.0.extend_from_slice(text.as_bytes());
+        self.0.push(0);
+        self
+    }
+
+    fn digest(mut self, digest: &Digest) -> Self {
+        self.0.push(match digest.algorithm() {
+            Algorithm::Sha256 => 1,
+            Algorithm::Sha512 => 2,
+        });
+        self.0.extend_from_slice(digest.hash());
+        self
+    }
+
+    fn reference(mut self, reference: &Reference) -> Self {
+        match reference {
+            Reference::Tag(tag) => {
+                self.0.push(b't');
+                self.text(tag.as_str())
+            }
+            Reference::Digest(digest) => {
+                self.0.push(b'd');
+                self.digest(digest)
+            }
+        }
+    }
+}
+
+/// Key of `Table::Locations` and `Table::Objects`.
+pub fn location_key(digest: &Digest, region: &RegionId) -> Vec<u8> {
+    Key::default().digest(digest).text(region.as_str()).0
+}
+
+/// The common prefix of all `Table::Locations` keys of a digest.
+pub fn locations_prefix(digest: &Digest) -> Vec<u8> {
+    Key::default().digest(digest).0
+}
+
+/// The region in a `Table::Locations` key whose digest takes `prefix` bytes.
+pub fn region_of_location_key(key: &[u8], prefix: usize) -> Option<RegionId> {
+    let text = key.get(prefix..)?.strip_suffix(&[0])?;
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// The position after all `Table::Locations` keys of a digest. Region names contain no such byte.
+pub fn locations_end(digest: &Digest) -> Vec<u8> {
+    let mut key = locations_prefix(digest);
+    key.push(u8::MAX);
+    key
+}
+
+/// The digest and region in a `Table::Locations` key.
+pub fn parse_location_key(key: &[u8]) -> Option<(Digest, RegionId)> {
+    let mut parts = Parts(key);
+    let location = (parts.digest()?, parts.text()?);
+    parts.finish(location)
+}
+
+/// The common prefix of all `Table::References` keys of a digest.
+pub fn references_prefix(digest: &Digest) -> Vec<u8> {
+    Key::default().digest(digest).0
+}
+
+/// Common prefix of the `Table::References` keys of a digest and an upstream.
+pub fn upstream_references_prefix(digest: &Digest, upstream: UpstreamId) -> Vec<u8> {
+    Key::default().digest(digest).id(upstream.0).0
+}
+
+/// Key of `Table::References`.
+pub fn reference_key(digest: &Digest, upstream: UpstreamId, repository: &RepositoryName) -> Vec<u8> {
+    Key::default().digest(digest).id(upstream.0).text(repository.as_str()).0
+}
+
+pub fn entry_of_reference_key(key: &[u8]) -> Option<EntryRef> {
+    let mut parts = Parts(key);
+    let digest = parts.digest()?;
+    let entry =
+        EntryRef { upstream: UpstreamId(parts.id()?), repository: parts.text()?, reference: Reference::Digest(digest) };
+    parts.finish(entry)
+}
+
+/// Key of `Table::StoreUsage`, and the common prefix of the keys of a region in the eviction orders, `Table::GroupUsage` and
+/// `Table::RetiredObjects`.
+pub fn region_key(region: &RegionId) -> Vec<u8> {
+    Key::default().text(region.as_str()).0
+}
+
+/// Key of `Table::GroupUsage`.
+pub fn group_usage_key(region: &RegionId, group: GroupId) -> Vec<u8> {
+    Key(region_key(region)).id(group.0).0
+}
+
+pub fn group_of_usage_key(key: &[u8]) -> Option<GroupId> {
+    let mut parts = Parts(key);
+    let _: RegionId = parts.text()?;
+    let group = GroupId(parts.id()?);
+    parts.finish(group)
+}
+
+/// The common prefix of the `Table::EvictionOrder` keys of a group: those of objects that no client has read, or of the others.
+pub fn group_queue(region: &RegionId, group: GroupId, is_unread: bool) -> Vec<u8> {
+    let mut key = group_usage_key(region, group);
+    key.push(u8::from(!is_unread));
+    key
+}
+
+/// Key of `Table::EvictionOrder`. `queue` is a [`group_queue`]. Of objects that were last used at the same time, manifests come before blobs.
+pub fn eviction_key(queue: &[u8], position: EvictionPosition, kind: ContentKind, digest: &Digest) -> Vec<u8> {
+    let mut key = Key(eviction_position(queue, position));
+    key.0.push(match kind {
+        ContentKind::Manifest => 0,
+        ContentKind::Blob => 1,
+    });
+    key.digest(digest).0
+}
+
+/// The key before all objects of a queue with this position.
+pub fn eviction_position(queue: &[u8], position: EvictionPosition) -> Vec<u8> {
+    Key(queue.to_vec()).id(position.0).0
+}
+
+/// The position and the digest in an [`eviction_key`] without its queue.
+pub fn parse_eviction_key(key: &[u8]) -> Option<(EvictionPosition, Digest)> {
+    let mut parts = Parts(key);
+    let position = EvictionPosition(parts.id()?);
+    parts.take(1)?;
+    let digest = parts.digest()?;
+    parts.finish((position, digest))
+}
+
+/// The position just after the `Table::RetiredObjects` keys of a region up to `revision`.
+pub fn retired_after(region: &RegionId, revision: Revision) -> Vec<u8> {
+    Key(region_key(region)).id(revision.0.saturating_add(1)).0
+}
+
+/// Key of `Table::RetiredObjects`.
+pub fn retired_key(region: &RegionId, revision: Revision, object: &ObjectKey) -> Vec<u8> {
+    Key(region_key(region)).id(revision.0).digest(&object.digest).id(object.token.0).0
+}
+
+/// The revision and the object in a [`retired_key`].
+pub fn parse_retired_key(key: &[u8]) -> Option<(Revision, ObjectKey)> {
+    let mut parts = Parts(key);
+    let _: RegionId = parts.text()?;
+    let revision = Revision(parts.id()?);
+    let object = ObjectKey { digest: parts.digest()?, token: FencingToken(parts.id()?) };
+    parts.finish((revision, object))
+}
+
+/// Key of `Table::ContentAccess`, `Table::Descriptors` and `Table::Children`.
+pub fn content_key(upstream: UpstreamId, repository: &RepositoryName, digest: &Digest) -> Vec<u8> {
+    Key::default().id(upstream.0).text(repository.as_str()).digest(digest).0
+}
+
+/// Key of `Table::Tags` and `Table::MissingSignatures`.
+pub fn tag_key(upstream: UpstreamId, repository: &RepositoryName, tag: &Tag) -> Vec<u8> {
+    Key::default().id(upstream.0).text(repository.as_str()).text(tag.as_str()).0
+}
+
+/// The common prefix of all `Table::Tags` and `Table::ContentAccess` keys of a repository at an upstream.
+pub fn repository_prefix(upstream: UpstreamId, repository: &RepositoryName) -> Vec<u8> {
+    Key::default().id(upstream.0).text(repository.as_str()).0
+}
+
+/// Key of `Table::Routes`.
+pub fn route_key(key: &TagKey) -> Vec<u8> {
+    Key::default().id(key.registry.0).text(key.repository.as_str()).text(key.tag.as_str()).0
+}
+
+/// Key of `Table::Usage`, `Table::EntryUses` and `Table::Purges`.
+pub fn entry_key(entry: &EntryRef) -> Vec<u8> {
+    Key::default().id(entry.upstream.0).text(entry.repository.as_str()).reference(&entry.reference).0
+}
+
+/// The common prefix of all `Table::Indexed` keys of an upstream in one epoch.
+pub fn indexed_prefix(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
+    Key::default().id(upstream.0).id(epoch.0).0
+}
+
+/// The position in the index just before the entries of an upstream that were created at `at` or earlier.
+pub fn indexed_since(upstream: UpstreamId, epoch: Epoch, at: Timestamp) -> Vec<u8> {
+    Key(indexed_prefix(upstream, epoch)).id(u64::MAX - at.0).0
+}
+
+/// Key of `Table::Indexed`: the newest entries come first.
+pub fn indexed_key(epoch: Epoch, created_at: Timestamp, entry: &EntryRef) -> Vec<u8> {
+    let EntryRef { upstream, repository, reference } = entry;
+    Key(indexed_since(*upstream, epoch, created_at)).text(repository.as_str()).reference(reference).0
+}
+
+/// Splits a key into its parts. `None` if the key has another form.
+struct Parts<'a>(&'a [u8]);
+
+impl<'a> Parts<'a> {
+    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
+        let (taken, rest) = self.0.split_at_checked(count)?;
+        self.0 = rest;
+        Some(taken)
+    }
+
+    fn id(&mut self) -> Option<u64> {
+        self.take(8)?.try_into().ok().map(u64::from_be_bytes)
+    }
+
+    fn text<T: FromStr>(&mut self) -> Option<T> {
+        let text = self.take(self.0.iter().position(|byte| *byte == 0)?)?;
+        self.take(1)?;
+        std::str::from_utf8(text).ok()?.parse().ok()
+    }
+
+    fn digest(&mut self) -> Option<Digest> {
+        let algorithm = match self.take(1)? {
+            [1] => Algorithm::Sha256,
+            [2] => Algorithm::Sha512,
+            _ => return None,
+        };
+        Digest::from_hash(algorithm, self.take(algorithm.hash_len())?)
+    }
+
+    fn reference(&mut self) -> Option<Reference> {
+        match self.take(1)? {
+            b"t" => self.text().map(Reference::Tag),
+            b"d" => self.digest().map(Reference::Digest),
+            _ => None,
+        }
+    }
+
+    fn finish<T>(self, value: T) -> Option<T> {
+        self.0.is_empty().then_some(value)
+    }
+}
+
+/// The upstream and epoch in an [`indexed_key`].
+pub fn indexed_group(key: &[u8]) -> Option<(UpstreamId, Epoch)> {
+    let mut parts = Parts(key);
+    Some((UpstreamId(parts.id()?), Epoch(parts.id()?)))
+}
+
+/// The position after all `Table::Indexed` keys of an upstream in one epoch.
+pub fn indexed_end(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
+    indexed_prefix(upstream, Epoch(epoch.0.saturating_add(1)))
+}
+
+/// The entry in an [`indexed_key`], and its creation time.
+pub fn parse_indexed_key(key: &[u8]) -> Option<(EntryRef, Timestamp)> {
+    let mut parts = Parts(key);
+    let upstream = UpstreamId(parts.id()?);
+    parts.take(8)?;
+    let created_at = Timestamp(u64::MAX - parts.id()?);
+    let entry = EntryRef { upstream, repository: parts.text()?, reference: parts.reference()? };
+    parts.finish((entry, created_at))
+}
+
+pub fn entry_of_key(key: &[u8]) -> Option<EntryRef> {
+    let mut parts = Parts(key);
+    let upstream = UpstreamId(parts.id()?);
+    let entry = EntryRef { upstream, repository: parts.text()?, reference: parts.reference()? };
+    parts.finish(entry)
+}
+
+pub fn entry_of_tag_key(key: &[u8]) -> Option<EntryRef> {
+    let mut parts = Parts(key);
+    let upstream = UpstreamId(parts.id()?);
+    let entry = EntryRef { upstream, repository: parts.text()?, reference: Reference::Tag(parts.text()?) };
+    parts.finish(entry)
+}
+
+pub fn entry_of_content_key(key: &[u8]) -> Option<EntryRef> {
+    let mut parts = Parts(key);
+    let upstream = UpstreamId(parts.id()?);
+    let entry = EntryRef { upstream, repository: parts.text()?, reference: Reference::Digest(parts.digest()?) };
+    parts.finish(entry)
+}
+
+/// Key of `Table::DigestOrigins`.
+pub fn digest_origin_key(base: &Base, digest: &Digest) -> Vec<u8> {
+    Key::default().text(base.as_str()).digest(digest).0
+}
+
+/// Key of `Table::Sessions`.
+pub fn session_key(session: SessionId) -> [u8; 8] {
+    id_key(session.0)
+}
+
+/// The session in a `Table::Sessions` key.
+pub fn session_of_key(key: &[u8]) -> Option<SessionId> {
+    key.try_into().ok().map(|bytes| SessionId(u64::from_be_bytes(bytes)))
+}
+
+/// Key of `Table::Leases`.
+pub fn lease_key(key: &LeaseKey) -> Vec<u8> {
+    match key {
+        LeaseKey::Blob { region, source, digest } => {
+            let mut key = Key(vec![b'f']).text(region.as_str()).text(source.base.as_str());
+            key.0.extend_from_slice(&source.credential.0);
+            key.digest(digest).0
+        }
+        LeaseKey::Manifest(entry) => {
+            let mut key = vec![b'm'];
+            key.extend_from_slice(&entry_key(entry));
+            key
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The table of everything persisted: stable ids, keys and value types.
+//!
+//! | id | table | key | value (`record.proto`) | written by |
+//! |---|---|---|---|---|
+//! | 1 | counters | empty | `Counters` | every command |
+//! | 2 | groups | id | `Group` | configuration |
+//! | 3 | registries | id | `Registry` | configuration |
+//! | 4 | upstreams | id | `Upstream` | configuration |
+//! | 5 | links | id | `Link` | configuration |
+//! | 6 | tokens | id | `Token` | configuration |
+//! | 7 | signing keys | id | `SigningKey` | configuration |
+//! | 8 | token uses | id of the token | `LastUse` | uses of tokens |
+//! | 9 | cleanup policies | id of the group | `CleanupPolicy` | configuration, cleanups |
+//! | 10 | locations | digest, region | `BlobLocation` | completion |
+//! | 11 | content access | upstream, repository, digest | `ContentAccess` | completion, content access by HEAD |
+//! | 12 | tags | upstream, repository, tag | `TagEntry` | completion |
+//! | 13 | routes | registry, repository, tag | `Route` | completion |
+//! | 14 | descriptors | upstream, repository, digest | `Descriptor` | completion of a manifest |
+//! | 15 | usage | upstream, repository, reference | `Usage` | access counts |
+//! | 16 | purges | upstream, repository, reference | `Purge` | purge of an entry |
+//! | 17 | digest origins | registry, digest | `LastUse` | completion |
+//! | 18 | indexed | upstream, epoch, creation time (descending), repository, reference | `Indexed` | records, purges of entries |
+//! | 19 | entry counts | upstream | `EntryCount` | the same |
+//! | 20 | sessions | id | `Session` | sessions |
+//! | 21 | leases | lease key | `Lease` | leases |
+//! | 22 | identity providers | id | `IdentityProvider` | configuration |
+//! | 23 | claim rules | id | `ClaimRule` | configuration |
+//! | 24 | gitlab | empty | `GitLabInstance` | configuration |
+//! | 25 | children | upstream, repository, digest of a manifest | `Children` | completion of a manifest |
+//! | 26 | entry uses | upstream, repository, reference | `EntryUse` | records, access counts |
+//! | 27 | cleanups | id of the group | `Cleanup` | cleanups under way |
+//! | 28 | references | digest, upstream, repository | empty | the same as content access |
+//! | 29 | objects | digest, region | `StoredObject` | the same as locations, access counts |
+//! | 30 | retired objects | region, revision, digest, token | `RetiredObject` | completion, removal of entries, eviction |
+//! | 31 | store usage | region | `StoreUsage` | the same as objects and retired objects |
+//! | 32 | eviction order | region, group, unread or read, last use, manifest or blob, digest | empty | the same as objects |
+//! | 33 | group usage | region, group | `GroupUsage` | the same as objects |
+//! | 34 | admin tokens | hash of each token that is or was the admin token | empty | configuration |
+//! | 35 | sweep | empty | `SweepProgress` | steps of the daily sweep |
+//! | 36 | sign-outs | token or person, end of the session | empty | sign-outs; the sweep |
+//! | 37 | stories | group, cause, whether the client has a token, whether it failed, time, gateway, request id | `Story` | stories |
+//! | 38 | story space | group, cause, whether the client has a token, whether it failed | `StorySpace` | the same |
+//! | 39 | statistics by day | day, series, group, registry, upstream or 0, repository, account, tag, rule; or day, 255, series and perhaps a group | `Counts`; or `RowCount` (`statistics.proto`) | statistics |
+//! | 40 | statistics by half hour | the same | `HalfHourCounts`; or `RowCount` | the same |
+//! | 41 | missing signatures | upstream, repository, signature tag | `TagEntry` | completion |
+//!
+//! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
+//! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
+//! upstream, and of one of its repositories, are adjacent.
+//!
+//! `keys` and `statistics_keys` build and parse the keys. Each table needs a rule that removes its rows: `docs/operators/retention.md` lists them.
+
+mod keys;
+mod statistics_keys;
+
+pub use keys::*;
+pub use statistics_keys::*;
+
+/// Defines [`Table`]. A row is `variant = id "name",`.
+macro_rules! tables {
+    ($($table:ident = $id:literal $name:literal,)*) => {
+        /// A table. Its number is stored on disk: never reuse one.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[repr(u16)]
+        pub enum Table {
+            $($table = $id,)*
+        }
+
+        impl Table {
+            /// Every table, ordered by id.
+            pub const ALL: [Self; [$($id),*].len()] = [$(Self::$table),*];
+
+            /// The name, for tools and logs.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$table => $name,)*
+                }
+            }
+        }
+    };
+}
+
+tables! {
+    Counters = 1 "counters",
+    Groups = 2 "groups",
+    Registries = 3 "registries",
+    Upstreams = 4 "upstreams",
+    Links = 5 "links",
+    Tokens = 6 "tokens",
+    SigningKeys = 7 "signing keys",
+    TokenUses = 8 "token uses",
+    CleanupPolicies = 9 "cleanup policies",
+    Locations = 10 "locations",
+    ContentAccess = 11 "content access",
+    Tags = 12 "tags",
+    Routes = 13 "routes",
+    Descriptors = 14 "descriptors",
+    Usage = 15 "usage",
+    Purges = 16 "purges",
+    DigestOrigins = 17 "digest origins",
+    Indexed = 18 "indexed",
+    EntryCounts = 19 "entry counts",
+    Sessions = 20 "sessions",
+    Leases = 21 "leases",
+    IdentityProviders = 22 "identity providers",
+    ClaimRules = 23 "claim rules",
+    GitLab = 24 "gitlab",
+    Children = 25 "children",
+    EntryUses = 26 "entry uses",
+    Cleanups = 27 "cleanups",
+    References = 28 "references",
+    Objects = 29 "objects",
+    RetiredObjects = 30 "retired objects",
+    StoreUsage = 31 "store usage",
+    EvictionOrder = 32 "eviction order",
+    GroupUsage = 33 "group usage",
+    AdminTokens = 34 "admin tokens",
+    Sweep = 35 "sweep",
+    SignOuts = 36 "sign-outs",
+    Stories = 37 "stories",
+    StorySpace = 38 "story space",
+    StatisticsByDay = 39 "statistics by day",
+    StatisticsByHalfHour = 40 "statistics by half hour",
+    MissingSignatures = 41 "missing signatures",
+}
+
+impl Table {
+    /// The number that is stored on disk.
+    pub fn id(self) -> u16 {
+        self as u16
+    }
+
+    /// The table with this number, if this version knows it.
+    pub fn from_id(id: u16) -> Option<Self> {
+        Self::ALL.into_iter().find(|table| table.id() == id)
+    }
+}

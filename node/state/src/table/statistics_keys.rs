@@ -1,0 +1,61 @@
+//! Builds and parses the keys of `Table::StatisticsByDay` and `Table::StatisticsByHalfHour`.
+
+use roadstead_proto::day::Day;
+use roadstead_proto::records::statistics::Series;
+
+use super::keys::id_key;
+
+/// Takes the place of the series in the key of a `RowCount`.
+const ROW_COUNT: u8 = u8::MAX;
+
+/// The common prefix of the keys of one series on one day.
+pub fn series_prefix(day: Day, series: Series) -> Vec<u8> {
+    [&id_key(day.0.into())[..], &[series as u8]].concat()
+}
+
+/// The key of the number of rows of one series on one day: of one group, or of all.
+pub fn row_count_key(day: Day, series: Series, group: Option<u64>) -> Vec<u8> {
+    let mut key = [&id_key(day.0.into())[..], &[ROW_COUNT, series as u8]].concat();
+    key.extend(group.into_iter().flat_map(id_key));
+    key
+}
+
+/// The part of a key that follows its [`series_prefix`]. A label that the row does not have is zero or empty.
+///
+/// The account comes before the tag, so that the rows of one account in one repository are adjacent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Labels<'a> {
+    pub group: u64,
+    pub registry: u64,
+    pub upstream: u64,
+    pub repository: &'a str,
+    pub account: &'a str,
+    pub tag: &'a str,
+    pub rule: &'a str,
+}
+
+impl<'a> Labels<'a> {
+    /// The key that consists of `prefix` and these labels.
+    pub fn key(&self, prefix: &[u8]) -> Vec<u8> {
+        let ids = [self.group, self.registry, self.upstream].map(id_key);
+        let texts = [self.repository, self.account, self.tag, self.rule].join("\0");
+        [prefix, ids.as_flattened(), texts.as_bytes()].concat()
+    }
+
+    /// Parses a key without its prefix.
+    pub fn parse(key: &'a [u8]) -> Option<Self> {
+        let (group, key) = key.split_first_chunk()?;
+        let (registry, key) = key.split_first_chunk()?;
+        let (upstream, key) = key.split_first_chunk()?;
+        let mut texts = str::from_utf8(key).ok()?.splitn(4, '\0');
+        Some(Self {
+            group: u64::from_be_bytes(*group),
+            registry: u64::from_be_bytes(*registry),
+            upstream: u64::from_be_bytes(*upstream),
+            repository: texts.next()?,
+            account: texts.next()?,
+            tag: texts.next()?,
+            rule: texts.next()?,
+        })
+    }
+}

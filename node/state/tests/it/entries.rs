@@ -1,0 +1,402 @@
+//! The list of cached entries: its content, order and count.
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+use roadstead_proto::cache::entry::{CachedEntry, ContentAccess, ContentKind, EntryRef, TagEntry, Touch, Usage};
+use roadstead_proto::cache::lease::AccessByHead;
+use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
+use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::{EntryPage, EntryQuery};
+use roadstead_proto::metadata::row::{EntryCount, Indexed};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record as _;
+use roadstead_state::read;
+use roadstead_state::rows::{Rows as _, RowsMut as _};
+use roadstead_state::table::{self, Table};
+
+use crate::world::{World, anonymous_upstream, by_digest, tag};
+
+const UPSTREAM: UpstreamId = UpstreamId(1);
+const MANIFEST: ContentKind = ContentKind::Manifest;
+const BLOB: ContentKind = ContentKind::Blob;
+
+/// Upstreams 1 and 2 of one registry.
+fn with_two_upstreams() -> World {
+    let mut world = World::new();
+    let registry = world.registry("default", "hub");
+    for host in ["a", "b"] {
+        world.upstream(registry, host);
+    }
+    world
+}
+
+impl World {
+    fn advance_ms(&mut self, millis: u64) {
+        self.now = self.now.after(Duration::from_millis(millis));
+    }
+
+    fn total(&self, upstream: UpstreamId) -> Option<u64> {
+        self.page(upstream, None, 1, 1).total
+    }
+
+    fn listed(&self, entry: &EntryRef) -> Option<CachedEntry> {
+        read::entry(&self.rows, entry).unwrap()
+    }
+}
+
+#[test]
+fn each_delivered_tag_manifest_and_blob_is_an_entry() {
+    let mut world = with_two_upstreams();
+    assert_eq!(world.page(UPSTREAM, None, 1, 20), EntryPage { total: Some(0), ..EntryPage::default() });
+    let nginx = tag(UPSTREAM, "library/nginx", "latest");
+    world.pull(&nginx, b"manifest", MANIFEST);
+    let created = world.now;
+    world.advance_ms(5);
+    world.pull(&by_digest(UPSTREAM, "library/nginx", b"layer"), b"layer", BLOB);
+    world.pull(&tag(UpstreamId(2), "library/nginx", "latest"), b"manifest", MANIFEST);
+
+    let digest = |content: &[u8]| by_digest(UPSTREAM, "library/nginx", content).reference;
+    let expected = [
+        format!("library/nginx/blobs/{}", digest(b"layer")),
+        format!("library/nginx/manifests/{}", digest(b"manifest")),
+        "library/nginx/manifests/latest".to_owned(),
+    ];
+    assert_eq!(world.paths(UPSTREAM, None), expected);
+    assert_eq!((world.total(UPSTREAM), world.total(UpstreamId(2))), (Some(3), Some(2)));
+    let entry = world.listed(&nginx).unwrap();
+    let content = entry.content.clone().unwrap();
+    assert_eq!((content.size, &content.media_type, content.sha1), (8, &MediaType::octet_stream(), Some([1; 20])));
+    assert_eq!(
+        entry,
+        CachedEntry {
+            entry: nginx,
+            kind: MANIFEST,
+            digest: roadstead_proto::image::digest::Digest::sha256(b"manifest"),
+            checked_at: created,
+            created_at: created,
+            updated_at: created,
+            upstream_etag: Some("etag".to_owned()),
+            content: Some(content),
+            usage: Usage::default(),
+        }
+    );
+    assert_eq!(
+        world.page(UPSTREAM, None, 1, 100).entries.last(),
+        Some(&entry),
+        "the list and the single query return the same entry"
+    );
+    let layer = world.listed(&by_digest(UPSTREAM, "library/nginx", b"layer")).unwrap();
+    assert_eq!((layer.kind, layer.upstream_etag, layer.created_at), (BLOB, None, world.now));
+    assert_eq!(world.listed(&tag(UPSTREAM, "library/nginx", "1.0")), None);
+    assert_eq!(world.listed(&by_digest(UpstreamId(2), "library/nginx", b"layer")), None);
+}
+
+#[test]
+fn the_quota_counts_the_descriptors_of_manifests() {
+    let mut world = with_two_upstreams();
+    let cost =
+        |world: &World| {
+            read::entry_counts(&world.rows).unwrap().0.first().map_or(0, |(_, count)| {
+                count.costs(world.upstream_row(UPSTREAM).group).map(|(_, cost)| cost).sum::<u64>()
+            })
+        };
+    let layers: Vec<Vec<u8>> = (0..320u16).map(|layer| layer.to_be_bytes().to_vec()).collect();
+    let layers: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
+    let large = by_digest(UPSTREAM, "a", b"large");
+    world.pull_manifest(&large, b"large", MANIFEST, &layers);
+    assert_eq!((world.total(UPSTREAM), cost(&world)), (Some(1), 1 + 320 / limits::DESCRIPTORS_PER_ENTRY));
+    let uses = |world: &World| world.rows.scan(Table::EntryUses, &[], None, usize::MAX).unwrap().len();
+    assert_eq!(uses(&world), 1, "content that is not cached has no last use");
+
+    world.pull_manifest(&large, b"large", MANIFEST, &layers);
+    world.pull_manifest(&by_digest(UPSTREAM, "a", b"small"), b"small", MANIFEST, &layers[..10]);
+    assert_eq!(cost(&world), 2 + 330 / limits::DESCRIPTORS_PER_ENTRY, "the manifest of an image counts once");
+
+    world.propose(Command::PurgeEntry(large)).unwrap();
+    assert_eq!((world.total(UPSTREAM), cost(&world)), (Some(1), 1));
+}
+
+#[test]
+fn a_tag_that_moves_keeps_its_position_in_the_list() {
+    let mut world = with_two_upstreams();
+    let old = tag(UPSTREAM, "a", "old");
+    let new = tag(UPSTREAM, "a", "new");
+    world.pull(&old, b"one", MANIFEST);
+    world.advance_ms(10);
+    world.pull(&new, b"one", MANIFEST);
+    world.advance_ms(10);
+    world.pull(&old, b"two", MANIFEST);
+    let moved = world.listed(&old).unwrap();
+    assert_eq!((moved.created_at, moved.updated_at, moved.checked_at), (Timestamp(1_000), world.now, world.now));
+    assert_eq!(moved.content.map(|content| content.size), Some(3));
+    let tags: Vec<_> = world.paths(UPSTREAM, None).into_iter().filter(|path| !path.contains("sha256")).collect();
+    assert_eq!(tags, ["a/manifests/new", "a/manifests/old"]);
+    assert_eq!(world.total(UPSTREAM), Some(4), "two tags, two manifests");
+}
+
+#[test]
+fn downloads_are_counted_from_the_creation_of_an_entry() {
+    let mut world = with_two_upstreams();
+    let entry = tag(UPSTREAM, "a", "1");
+    let touch = |downloads, at| Command::RecordUsage {
+        region: RegionId::default_region(),
+        touches: vec![Touch { entry: entry.clone(), group: GroupId(1), downloads, downloaded_at: Timestamp(at) }],
+    };
+    world.pull(&entry, b"one", MANIFEST);
+    world.propose(touch(2, 50)).unwrap();
+    world.propose(touch(3, 40)).unwrap();
+    world.pull(&entry, b"two", MANIFEST);
+    let used = Usage { downloads: 5, downloaded_at: Timestamp(50) };
+    assert_eq!(world.listed(&entry).unwrap().usage, used, "a tag that moved is the same entry");
+    world.propose(Command::PurgeUpstream(UPSTREAM)).unwrap();
+    world.pull(&entry, b"one", MANIFEST);
+    assert_eq!(world.listed(&entry).unwrap().usage, Usage::default(), "an entry that was purged starts at zero");
+}
+
+#[test]
+fn purged_entries_are_not_listed() {
+    let mut world = with_two_upstreams();
+    let one = tag(UPSTREAM, "a", "1");
+    let two = tag(UPSTREAM, "a", "2");
+    for entry in [&one, &two] {
+        world.pull(entry, b"manifest", MANIFEST);
+    }
+    world.propose(Command::PurgeEntry(one.clone())).unwrap();
+    world.propose(Command::PurgeEntry(one.clone())).unwrap();
+    assert_eq!((world.listed(&one), world.total(UPSTREAM)), (None, Some(2)));
+    world.propose(Command::PurgeEntry(by_digest(UPSTREAM, "a", b"manifest"))).unwrap();
+    assert_eq!(world.paths(UPSTREAM, None), ["a/manifests/2"]);
+    assert_eq!(world.listed(&two).unwrap().content, None, "its manifest was purged");
+    world.propose(Command::PurgeUpstream(UPSTREAM)).unwrap();
+    assert_eq!((world.paths(UPSTREAM, None), world.total(UPSTREAM)), (vec![], Some(0)));
+    assert_eq!(world.listed(&two).map(|reserved| reserved.content), Some(None), "the tag stays reserved");
+    world.advance_ms(10);
+    world.pull(&two, b"manifest", MANIFEST);
+    assert_eq!((world.paths(UPSTREAM, None).len(), world.total(UPSTREAM)), (2, Some(2)));
+    // One row per entry: the rows of the old epoch were removed.
+    let rows = world.rows.scan(Table::Indexed, &[], None, usize::MAX).unwrap();
+    assert_eq!(rows.len(), 2);
+    world.propose(Command::DeleteUpstream(UPSTREAM)).unwrap();
+    assert_eq!(world.page(UPSTREAM, None, 1, 20), EntryPage::default());
+    assert_eq!(world.listed(&two), None);
+}
+
+#[test]
+fn a_search_matches_any_part_of_the_path() {
+    let mut world = with_two_upstreams();
+    for (name, version) in [("library/nginx", "1.0-RC1"), ("library/node", "20"), ("nginx", "latest")] {
+        world.pull(&tag(UPSTREAM, name, version), name.as_bytes(), MANIFEST);
+    }
+    for (search, count) in [
+        ("nginx", 4),
+        ("/nginx", 4),
+        ("NGINX", 4),
+        ("/library", 4),
+        ("library/n", 4),
+        ("/library/node/manifests/20", 1),
+        ("rc1", 1),
+        ("manifests/sha256:", 3),
+        ("", 6),
+        ("nothing", 0),
+    ] {
+        let page = world.page(UPSTREAM, Some(search), 1, 1);
+        assert_eq!((page.total, page.is_cut), (Some(count), false), "{search}");
+        assert_eq!(page.has_next, count > 1, "{search}");
+        assert_eq!(world.paths(UPSTREAM, Some(search)).len() as u64, count, "{search}");
+    }
+}
+
+#[test]
+fn pages_together_are_the_whole_list() {
+    let mut world = with_two_upstreams();
+    for number in 0..7 {
+        world.advance_ms(1);
+        world.pull(&by_digest(UPSTREAM, "a", &[number]), &[number], BLOB);
+    }
+    let whole = world.page(UPSTREAM, None, 1, 100).entries;
+    assert_eq!(whole.len(), 7);
+    assert!(whole.windows(2).all(|pair| pair[0].created_at > pair[1].created_at), "newest first");
+    for (search, per_page) in [(None, 1), (None, 3), (None, 7), (Some("a"), 3), (Some("a"), 7)] {
+        let mut listed = Vec::new();
+        for number in 1.. {
+            let page = world.page(UPSTREAM, search, number, per_page);
+            assert_eq!((page.total, page.is_cut), (Some(7), false));
+            listed.extend(page.entries);
+            assert_eq!(page.has_next, listed.len() < 7, "{search:?} {per_page}: page {number}");
+            if !page.has_next {
+                break;
+            }
+        }
+        assert_eq!(listed, whole, "{search:?} {per_page}");
+        let beyond = world.page(UPSTREAM, search, 100, per_page);
+        assert_eq!((beyond.entries, beyond.has_next, beyond.total), (vec![], false, Some(7)));
+    }
+    assert_eq!(world.page(UPSTREAM, None, 0, 3).entries, whole[..3], "page 0 is the first page");
+    assert_eq!(world.page(UPSTREAM, None, u64::MAX, usize::MAX).entries, []);
+}
+
+#[test]
+fn a_list_that_is_cut_is_marked() {
+    let mut world = with_two_upstreams();
+    let epoch = world.upstream_row(UPSTREAM).epoch;
+    let count = limits::ENTRIES_SCAN_MAX as u64 + 2_000;
+    for number in 0..count {
+        let entry = by_digest(UPSTREAM, "a", &number.to_be_bytes());
+        let key = table::indexed_key(epoch, Timestamp(number), &entry);
+        world
+            .rows
+            .put(Table::Indexed, &key, &Indexed { kind: BLOB, descriptors: 0, other_group: None }.encode())
+            .unwrap();
+    }
+    let counted = EntryCount { epoch, entries: count, descriptors: 0, other_groups: [].into() }.encode();
+    world.rows.put(Table::EntryCounts, &table::id_key(UPSTREAM.0), &counted).unwrap();
+    let page = |search, number| world.page(UPSTREAM, search, number, 100);
+    let first = page(None, 1);
+    assert_eq!((first.has_next, first.total, first.is_cut), (true, Some(count), false));
+    let beyond = page(None, limits::ENTRIES_SCAN_MAX as u64 / 100 + 100);
+    assert_eq!((beyond.entries, beyond.total, beyond.is_cut), (vec![], Some(count), true));
+    let searched = page(Some("nothing"), 1);
+    assert_eq!((searched.entries, searched.total, searched.is_cut), (vec![], None, true));
+    let searched = page(Some("blobs"), 1);
+    assert_eq!((searched.has_next, searched.total, searched.is_cut), (true, None, true));
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Tag(u64, String, u8),
+    Content(u64, u8, bool),
+    AccessByHead(u64, u8),
+    PurgeTag(u64, String),
+    PurgeContent(u64, u8),
+    PurgeUpstream(u64),
+    Move(u64, String),
+    Touch(u64, u8),
+    Advance,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let upstream = 1u64..3;
+    let content = 0u8..4;
+    prop_oneof![
+        6 => (upstream.clone(), "[xyz]", content.clone()).prop_map(|(id, tag, content)| Step::Tag(id, tag, content)),
+        4 => (upstream.clone(), content.clone(), any::<bool>()).prop_map(|(id, content, blob)| Step::Content(id, content, blob)),
+        2 => (upstream.clone(), content.clone()).prop_map(|(id, content)| Step::AccessByHead(id, content)),
+        2 => (upstream.clone(), "[xyz]").prop_map(|(id, tag)| Step::PurgeTag(id, tag)),
+        2 => (upstream.clone(), content.clone()).prop_map(|(id, content)| Step::PurgeContent(id, content)),
+        1 => upstream.clone().prop_map(Step::PurgeUpstream),
+        1 => (upstream.clone(), "[ab]").prop_map(|(id, host)| Step::Move(id, host)),
+        1 => (upstream, content).prop_map(|(id, content)| Step::Touch(id, content)),
+        4 => Just(Step::Advance),
+    ]
+}
+
+fn run_step(world: &mut World, step: Step) {
+    let upstream = UpstreamId;
+    match step {
+        Step::Tag(id, name, content) => world.pull(&tag(upstream(id), "r", &name), &[content], MANIFEST),
+        Step::Content(id, content, is_blob) => {
+            let kind = if is_blob { BLOB } else { MANIFEST };
+            world.pull(&by_digest(upstream(id), "r", &[content]), &[content], kind);
+        }
+        Step::AccessByHead(id, content) => {
+            let command = Command::RecordAccess(AccessByHead {
+                entry: by_digest(upstream(id), "r", &[content]),
+                upstream_epoch: world.upstream_row(upstream(id)).epoch,
+                began: world.revision,
+                region: RegionId::default_region(),
+                media_type: MediaType::octet_stream(),
+                kind: BLOB,
+                group: GroupId(1),
+            });
+            drop(world.propose(command));
+        }
+        Step::PurgeTag(id, name) => drop(world.propose(Command::PurgeEntry(tag(upstream(id), "r", &name)))),
+        Step::PurgeContent(id, content) => {
+            drop(world.propose(Command::PurgeEntry(by_digest(upstream(id), "r", &[content]))));
+        }
+        Step::PurgeUpstream(id) => drop(world.propose(Command::PurgeUpstream(upstream(id)))),
+        Step::Move(id, host) => {
+            drop(world.propose(Command::UpdateUpstream {
+                id: upstream(id),
+                settings: anonymous_upstream(&host),
+                if_updated_at: None,
+            }));
+        }
+        Step::Touch(id, content) => {
+            let entry = by_digest(upstream(id), "r", &[content]);
+            let touch = Touch { entry, group: GroupId(1), downloads: 1, downloaded_at: world.now };
+            drop(world.propose(Command::RecordUsage { region: RegionId::default_region(), touches: vec![touch] }));
+        }
+        Step::Advance => world.advance_ms(1),
+    }
+}
+
+/// The cached entries of an upstream, read from the rows without the index.
+fn entries_by_rows(world: &World, id: UpstreamId) -> Vec<(Timestamp, EntryRef)> {
+    let epoch = world.upstream_row(id).epoch;
+    let mut found = Vec::new();
+    for (key, value) in world.rows.scan(Table::Tags, &[], None, usize::MAX).unwrap() {
+        let entry = table::entry_of_tag_key(&key).unwrap();
+        let row = TagEntry::decode(&value).unwrap();
+        found.extend((entry.upstream == id && row.upstream_epoch == epoch).then_some((row.created_at, entry)));
+    }
+    for (key, value) in world.rows.scan(Table::ContentAccess, &[], None, usize::MAX).unwrap() {
+        let entry = table::entry_of_content_key(&key).unwrap();
+        let row = ContentAccess::decode(&value).unwrap();
+        found.extend((entry.upstream == id && row.upstream_epoch == epoch).then_some((row.created_at, entry)));
+    }
+    found
+}
+
+proptest! {
+    /// The index matches the rows and their number, for any sequence of steps.
+    #[test]
+    fn the_index_matches_the_rows(steps in proptest::collection::vec(step(), 1..60)) {
+        let mut world = with_two_upstreams();
+        for step in steps {
+            run_step(&mut world, step);
+            for id in [UpstreamId(1), UpstreamId(2)] {
+                let page = world.page(id, None, 1, 100);
+                let listed: Vec<_> = page.entries.iter().map(|row| (row.created_at, row.entry.clone())).collect();
+                prop_assert!(listed.windows(2).all(|pair| pair[0].0 >= pair[1].0), "newest first");
+                let mut expected = entries_by_rows(&world, id);
+                prop_assert_eq!((page.total, page.is_cut), (Some(expected.len() as u64), false));
+                let mut listed = listed;
+                listed.sort();
+                expected.sort();
+                prop_assert_eq!(listed, expected);
+                for row in page.entries {
+                    prop_assert_eq!(read::entry(&world.rows, &row.entry).unwrap(), Some(row));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_page_has_at_most_a_hundred_entries() {
+    let mut world = with_two_upstreams();
+    for number in 0..=limits::ENTRIES_PER_PAGE_MAX as u64 {
+        world.pull(&by_digest(UPSTREAM, "a", &number.to_be_bytes()), &number.to_be_bytes(), BLOB);
+    }
+    let query =
+        EntryQuery { upstream: UPSTREAM, repository: None, search: None, reserved: false, page: 1, per_page: 5_000 };
+    let page = read::entries(&world.rows, &query).unwrap();
+    assert_eq!((page.entries.len(), page.has_next), (limits::ENTRIES_PER_PAGE_MAX, true));
+}
+
+#[test]
+fn downloads_of_content_that_is_not_stored_leave_no_rows() {
+    let mut world = with_two_upstreams();
+    let stored = tag(UPSTREAM, "a", "1");
+    let served = tag(UPSTREAM, "a", "2");
+    world.pull(&stored, b"manifest", MANIFEST);
+    let touch =
+        |entry: &EntryRef| Touch { entry: entry.clone(), group: GroupId(1), downloads: 1, downloaded_at: Timestamp(1) };
+    let touches = vec![touch(&stored), touch(&served), touch(&by_digest(UPSTREAM, "a", b"layer"))];
+    world.propose(Command::RecordUsage { region: RegionId::default_region(), touches }).unwrap();
+    assert_eq!(world.rows.scan(Table::Usage, &[], None, 10).unwrap().len(), 1);
+}

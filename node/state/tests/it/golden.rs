@@ -1,0 +1,526 @@
+//! The persisted bytes. A change of them needs a new `FORMAT_VERSION`, unless the last release can read the result.
+//!
+//! `UPDATE_GOLDEN=1` writes the files in `tests/golden` instead of comparing them.
+
+use roadstead_proto::cache::entry::{
+    Absence, BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, TagKey,
+};
+use roadstead_proto::cache::lease::{AcquireRequest, Completion, FetchedContent, LeaseKey, SessionId};
+use roadstead_proto::cache::object::{
+    EvictObjects, EvictionPosition, GroupUsage, RetiredObject, SizedObject, StoreUsage, StoredObject,
+};
+use roadstead_proto::configuration::ConfigurationQuota;
+use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
+use roadstead_proto::configuration::identity_provider::{
+    Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProjectRule, ProjectRules,
+    ProviderKind, ProviderSettings,
+};
+use roadstead_proto::configuration::registry::{
+    ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId, UpstreamId,
+};
+use roadstead_proto::configuration::rule::{Effect, Rule, Rules};
+use roadstead_proto::configuration::secret::SealedSecret;
+use roadstead_proto::configuration::token::{Role, SigningKey, TokenHash, TokenUse};
+use roadstead_proto::configuration::upstream::{CredentialId, UpstreamSettings};
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
+use roadstead_proto::image::digest::{Algorithm, Digest, encode_hex};
+use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::command::{
+    Command, CreateRegistry, CreateToken, EndCleanup, Proposal, UpdateCleanupPolicy, UpdateRegistry,
+};
+use roadstead_proto::metadata::row::{Children, Cleanup, EntryCount, EntryUse, Indexed, LastUse};
+use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow};
+use roadstead_proto::records::story::Story;
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+use roadstead_state::table::{self, Table};
+
+const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+fn digest() -> Digest {
+    Digest::sha256(b"")
+}
+
+fn hex(bytes: &[u8]) -> String {
+    encode_hex(bytes).replace(EMPTY, "<sha256>")
+}
+
+/// The encodings of some values, one in each line. They are compared with their file at the end of the test.
+struct Golden {
+    file: String,
+    lines: String,
+}
+
+impl Golden {
+    fn new(name: &str) -> Self {
+        Self { file: format!("{}/tests/golden/{name}.txt", env!("CARGO_MANIFEST_DIR")), lines: String::new() }
+    }
+
+    #[track_caller]
+    fn add<R: Record + PartialEq + std::fmt::Debug>(&mut self, value: &R) {
+        assert_eq!(R::decode(&value.encode()).as_ref(), Ok(value));
+        let name = std::any::type_name::<R>().rsplit("::").next().unwrap();
+        self.lines += &format!("{name} {}\n", hex(&value.encode()));
+    }
+}
+
+impl Drop for Golden {
+    fn drop(&mut self) {
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+            std::fs::write(&self.file, &self.lines).unwrap();
+        } else if !std::thread::panicking() {
+            assert_eq!(self.lines, std::fs::read_to_string(&self.file).unwrap(), "{}", self.file);
+        }
+    }
+}
+
+fn object() -> ObjectKey {
+    ObjectKey { digest: digest(), token: FencingToken(3) }
+}
+
+fn tag_entry() -> EntryRef {
+    EntryRef {
+        upstream: UpstreamId(2),
+        repository: "library/x".parse().unwrap(),
+        reference: Reference::Tag("1.0".parse().unwrap()),
+    }
+}
+
+#[test]
+fn table_numbers() {
+    let mut golden = Golden::new("tables");
+    for table in Table::ALL {
+        golden.lines += &format!("{} {}\n", table.id(), table.name());
+        assert_eq!(Table::from_id(table.id()), Some(table));
+    }
+}
+
+#[test]
+fn statistics() {
+    let mut golden = Golden::new("statistics");
+    let day = Day(20_784);
+    let labels =
+        table::Labels { group: 1, registry: 2, upstream: 3, repository: "a", account: "b", tag: "c", rule: "d" };
+    assert_eq!(
+        hex(&labels.key(&table::series_prefix(day, Series::Accounts))),
+        "00000000000051300100000000000000010000000000000002000000000000000361006200630064"
+    );
+    assert_eq!(table::Labels::parse(&labels.key(&[])), Some(labels));
+    assert_eq!(hex(&table::row_count_key(day, Series::Images, Some(1))), "0000000000005130ff030000000000000001");
+    golden.add(&RowCount { rows: 1 });
+    let counts = Counts {
+        pulls: 1,
+        hits: 2,
+        failed_pulls: 3,
+        refused_pulls: 4,
+        served_bytes: 5,
+        downloaded_bytes: 6,
+        download_micros: 7,
+        upstream_requests: 8,
+        upstream_faults: 9,
+        paused_requests: 10,
+        response_micros: 11,
+        manifest_downloads: 12,
+        tag_lookups: 13,
+        last_pulled_at: 14,
+    };
+    golden.add(&counts);
+    let few = Counts { pulls: 7, served_bytes: 9, ..Counts::default() };
+    let half_hours = HalfHourCounts::pack([(1, few), (47, counts)].into());
+    golden.add(&half_hours);
+    let row = StatisticsRow {
+        start: 5,
+        series: Series::Images.into(),
+        group: Some(1),
+        registry: Some(2),
+        upstream: Some(3),
+        repository: "a".to_owned(),
+        tag: "b".to_owned(),
+        account: "c".to_owned(),
+        rule: "d".to_owned(),
+        counts: Some(few),
+    };
+    golden.add(&Proposal { at: Timestamp(0), command: Command::RecordStatistics(vec![row]) });
+}
+
+#[test]
+fn keys() {
+    let entry = tag_entry();
+    let repository = &entry.repository;
+    let tag = "1.0".parse().unwrap();
+    let name = "6c6962726172792f7800"; // "library/x", 0
+    let two = "0000000000000002";
+    assert_eq!(hex(&table::location_key(&digest(), &RegionId::default_region())), "01<sha256>64656661756c7400");
+    assert_eq!(hex(&table::content_key(UpstreamId(2), repository, &digest())), format!("{two}{name}01<sha256>"));
+    assert_eq!(hex(&table::tag_key(UpstreamId(2), repository, &tag)), format!("{two}{name}312e3000"));
+    let key = TagKey { registry: RegistryId(2), repository: repository.clone(), tag };
+    assert_eq!(hex(&table::route_key(&key)), format!("{two}{name}312e3000"));
+    assert_eq!(hex(&table::entry_key(&entry)), format!("{two}{name}74312e3000"));
+    let newest_first = format!("{two}0000000000000005fffffffffffffffc{name}74312e3000");
+    assert_eq!(hex(&table::indexed_key(Epoch(5), Timestamp(3), &entry)), newest_first);
+    assert_eq!(hex(&table::indexed_prefix(UpstreamId(2), Epoch(5))), newest_first[..32]);
+    assert_eq!(hex(&table::lease_key(&LeaseKey::Manifest(entry))), format!("6d{two}{name}74312e3000"));
+    let mut source = UpstreamSettings::new("u", "https://a.b".parse().unwrap()).source();
+    source.credential = CredentialId([0xcc; 16]);
+    let origin = "68747470733a2f2f612e623a34343300"; // "https://a.b:443", 0
+    assert_eq!(hex(&table::digest_origin_key(&source.base, &digest())), format!("{origin}01<sha256>"));
+    let blob = LeaseKey::Blob { region: RegionId::default_region(), source, digest: digest() };
+    let credential = "cc".repeat(16);
+    assert_eq!(hex(&table::lease_key(&blob)), format!("6664656661756c7400{origin}{credential}01<sha256>"));
+}
+
+#[test]
+fn rows() {
+    let mut golden = Golden::new("rows");
+    let location =
+        BlobLocation { key: ObjectKey { digest: digest(), token: FencingToken(3) }, size: 4, stored_at: Timestamp(5) };
+    golden.add(&location);
+    let access = ContentAccess {
+        size: 1,
+        media_type: MediaType::octet_stream(),
+        kind: ContentKind::Manifest,
+        sha1: Some([9; 20]),
+        created_at: Timestamp(2),
+        upstream_epoch: Epoch(3),
+    };
+    golden.add(&access);
+    let tag = TagEntry {
+        digest: digest(),
+        checked_at: Timestamp(1),
+        created_at: Timestamp(2),
+        updated_at: Timestamp(3),
+        upstream_etag: Some("e".into()),
+        gone_since: Some(Timestamp(4)),
+        upstream_epoch: Epoch(5),
+    };
+    golden.add(&tag);
+    let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(3), times: 4 };
+    let route = Route { upstream: UpstreamId(2), not_here: vec![absence], routing: Revision(6) };
+    golden.add(&route);
+}
+
+#[test]
+fn rows_of_the_index() {
+    let mut golden = Golden::new("rows_of_the_index");
+    golden.add(&Indexed { kind: ContentKind::Manifest, descriptors: 3, other_group: Some(GroupId(2)) });
+    golden.add(&EntryCount { epoch: Epoch(5), entries: 6, descriptors: 7, other_groups: [(GroupId(2), 16)].into() });
+}
+
+#[test]
+fn rows_of_objects() {
+    let mut golden = Golden::new("rows_of_objects");
+    let object = StoredObject {
+        size: 1,
+        kind: ContentKind::Manifest,
+        last_used: Timestamp(2),
+        protected_position: None,
+        group: GroupId(1),
+        is_unread: false,
+    };
+    golden.add(&object);
+    let with_group = StoredObject { group: GroupId(3), is_unread: true, ..object };
+    golden.add(&with_group);
+    let usage = GroupUsage { bytes: 1, unread_bytes: 2 };
+    golden.add(&usage);
+    let retired = RetiredObject { size: 1, retired_at: Timestamp(2) };
+    golden.add(&retired);
+    let usage =
+        StoreUsage { live_objects: 1, live_bytes: 2, retired_objects: 3, retired_bytes: 4, evicted_until: None };
+    golden.add(&usage);
+}
+
+#[test]
+fn keys_of_objects() {
+    let digest = digest();
+    let region = RegionId::default_region();
+    let object = ObjectKey { digest, token: FencingToken(3) };
+    let repository = "a".parse().unwrap();
+    let region_text = "64656661756c7400";
+    let reference = table::reference_key(&digest, UpstreamId(2), &repository);
+    assert_eq!(hex(&reference), "01<sha256>00000000000000026100");
+    let group = "0000000000000007";
+    for (queue, prefix) in [
+        (table::region_key(&region), region_text.to_owned()),
+        (table::group_queue(&region, GroupId(7), true), format!("{region_text}{group}00")),
+        (table::group_queue(&region, GroupId(7), false), format!("{region_text}{group}01")),
+    ] {
+        let eviction = table::eviction_key(&queue, EvictionPosition(4), ContentKind::Blob, &digest);
+        assert_eq!(hex(&eviction), format!("{prefix}00000000000000040101<sha256>"));
+    }
+    assert_eq!(hex(&table::group_usage_key(&region, GroupId(7))), format!("{region_text}{group}"));
+    let retired = table::retired_key(&region, Revision(5), &object);
+    assert_eq!(hex(&retired), format!("{region_text}000000000000000501<sha256>0000000000000003"));
+}
+
+#[test]
+fn a_proposal() {
+    let mut golden = Golden::new("proposal");
+    let entry = tag_entry();
+    let proposal = Proposal {
+        at: Timestamp(7),
+        command: Command::Acquire(AcquireRequest {
+            session: SessionId(1),
+            key: LeaseKey::Manifest(entry.clone()),
+            entry,
+            upstream_epoch: Epoch(2),
+            region: RegionId::default_region(),
+            unreadable: None,
+        }),
+    };
+    golden.add(&proposal);
+}
+
+#[test]
+fn a_completion() {
+    let mut golden = Golden::new("completion");
+    let entry = tag_entry();
+    let fetched = FetchedContent {
+        object: ObjectKey { digest: digest(), token: FencingToken(3) },
+        region: RegionId::default_region(),
+        size: 4,
+        media_type: "a/b".parse().unwrap(),
+        kind: ContentKind::Manifest,
+        sha1: None,
+        children: Vec::new(),
+        unreadable: None,
+        copied: false,
+        group: GroupId(1),
+        is_prefetched: false,
+    };
+    let completion = |copied| Proposal {
+        at: Timestamp(7),
+        command: Command::Complete(Completion {
+            key: LeaseKey::Manifest(entry.clone()),
+            token: FencingToken(1),
+            began: Revision(2),
+            entry: entry.clone(),
+            fetched: Some(FetchedContent { copied, ..fetched.clone() }),
+            tag: None,
+        }),
+    };
+    golden.add(&completion(false));
+    golden.add(&completion(true));
+}
+
+#[test]
+fn the_length_of_a_hash_determines_its_algorithm() {
+    let digest = Digest::of(Algorithm::Sha512, b"");
+    let location = BlobLocation { key: ObjectKey { digest, token: FencingToken(1) }, size: 0, stored_at: Timestamp(0) };
+    assert_eq!(BlobLocation::decode(&location.encode()), Ok(location));
+}
+
+fn sealed() -> SealedSecret {
+    SealedSecret { key_id: [1; 8], nonce: [2; 12], ciphertext: vec![3; 2] }
+}
+
+fn rule() -> Rule {
+    Rule {
+        effect: Effect::Allow,
+        image: "a/*".parse().unwrap(),
+        tag: Some("b".parse().unwrap()),
+        instead: Some("c".parse().unwrap()),
+        reason: Some("d".parse().unwrap()),
+    }
+}
+
+fn provider() -> ProviderSettings {
+    ProviderSettings {
+        name: "a".parse().unwrap(),
+        kind: ProviderKind::Kubernetes,
+        issuer: "https://b".parse().unwrap(),
+        audience: "c".parse().unwrap(),
+        jwks: Jwks::Url("https://d".parse().unwrap()),
+    }
+}
+
+fn claim_rule() -> ClaimRuleSettings {
+    let claim = Claim { name: "a".parse().unwrap(), value: "b*".parse().unwrap() };
+    let provider = IdentityProviderId(1);
+    ClaimRuleSettings { provider, claims: Claims::new(vec![claim]).unwrap(), group: GroupId(2), role: Role::Maintainer }
+}
+
+fn project_rules() -> ProjectRules {
+    let rule = ProjectRule { project: "a/**".parse().unwrap(), group: GroupId(2), role: Role::Maintainer };
+    ProjectRules::new(vec![rule]).unwrap()
+}
+
+fn cleanup() -> CleanupSettings {
+    CleanupSettings {
+        enabled: true,
+        keep: KeepDays::new(30).unwrap(),
+        cadence: Cadence::new(7).unwrap(),
+        notify_on_success: true,
+        notify_on_failure: true,
+    }
+}
+
+#[test]
+fn rows_of_access_usage_and_cleanups() {
+    let mut golden = Golden::new("rows_of_access_usage_and_cleanups");
+    let created_at = Timestamp(4);
+    let updated_at = Timestamp(5);
+    let key =
+        SigningKey { id: SigningKeyId(1), sealed: sealed(), public: [9; 32], created_at, retired_at: Some(updated_at) };
+    golden.add(&key);
+    golden.add(&LastUse { at: created_at });
+    let run = CleanupRun { at: Timestamp(1), deleted_entries: 2, deleted_bytes: 3, failure: Some("f".to_owned()) };
+    let policy = CleanupPolicy {
+        group: GroupId(1),
+        settings: cleanup(),
+        next_run_at: Some(Timestamp(2)),
+        running_since: Some(Timestamp(3)),
+        last_run: Some(run),
+        created_at,
+        updated_at,
+    };
+    let run = FencingToken(1);
+    let upstream = UpstreamId(3);
+    let after = Some(vec![9]);
+    let cleanup =
+        Cleanup { run, progress_at: Timestamp(2), upstream, after, deleted_entries: 4, deleted_bytes: 5, keep: None };
+    golden.add(&cleanup);
+    golden.add(&EntryUse { at: Timestamp(1), groups: [].into() });
+    golden.add(&EntryUse { at: Timestamp(1), groups: [GroupId(2)].into() });
+    golden.add(&Children(vec![digest()]));
+    golden.add(&policy);
+    let provider = IdentityProvider { id: IdentityProviderId(1), settings: provider(), created_at, updated_at };
+    golden.add(&provider);
+    let rule = ClaimRule { id: ClaimRuleId(1), settings: claim_rule(), admission: Revision(6), created_at, updated_at };
+    golden.add(&rule);
+    let gitlab = GitLabInstance {
+        url: "https://b".parse().unwrap(),
+        rules: project_rules(),
+        admission: Revision(6),
+        updated_at,
+    };
+    golden.add(&gitlab);
+}
+
+#[test]
+fn upstream_settings() {
+    let mut golden = Golden::new("upstream_settings");
+    let mut settings = UpstreamSettings::new("u", "https://a.b".parse().unwrap());
+    settings.rules = Rules::new(vec![rule()]).unwrap();
+    golden.add(&settings);
+}
+
+#[test]
+fn commands_of_the_management_api() {
+    let mut golden = Golden::new("commands_of_the_management_api");
+    let settings = || UpstreamSettings::new("u", "https://a.b".parse().unwrap());
+    let group = GroupRef::Id(GroupId(5));
+    let create = |group| CreateRegistry {
+        group,
+        create_group: true,
+        name: "n".parse().unwrap(),
+        description: Some("d".parse().unwrap()),
+        at_most: 7,
+    };
+    let update = |description| UpdateRegistry {
+        id: RegistryId(1),
+        name: Some("n".parse().unwrap()),
+        description,
+        anonymous_pull: Some(false),
+        warm_up: None,
+    };
+    let token = CreateToken {
+        name: "n".parse().unwrap(),
+        hash: TokenHash([8; 32]),
+        group: GroupId(1),
+        role: Role::Admin,
+        expires_at: Some(Timestamp(9)),
+    };
+    let change = UpdateCleanupPolicy {
+        group: GroupId(1),
+        enabled: Some(false),
+        keep: Some(KeepDays::new(1).unwrap()),
+        cadence: Some(Cadence::new(90).unwrap()),
+        notify_on_success: Some(false),
+        notify_on_failure: Some(true),
+    };
+    let end = |run| {
+        let group = GroupId(1);
+        let run = FencingToken(run);
+        let failure = Some("f".to_owned());
+        Command::EndCleanup(EndCleanup { group, run, deleted_entries: 2, deleted_bytes: 3, failure })
+    };
+    let token_use = TokenUse { token: TokenId(1), used_at: Timestamp(2) };
+    let sealed_key = sealed();
+    let provider_settings = provider();
+    let upstream_settings = settings();
+    for command in [
+        Command::CreateRegistry(create(group)),
+        Command::CreateRegistry(create("a/b".parse().unwrap())),
+        Command::UpdateRegistry(update(Some(None))),
+        Command::UpdateRegistry(update(Some(Some("d".parse().unwrap())))),
+        Command::CreateGroup("a/b".parse().unwrap()),
+        Command::DeleteGroup(GroupId(2)),
+        Command::DeleteRegistry(RegistryId(1)),
+        Command::PurgeRegistry(RegistryId(1)),
+        Command::CreateUpstream { registry: RegistryId(1), settings: upstream_settings, at_most: 7 },
+        Command::UpdateUpstream { id: UpstreamId(1), settings: settings(), if_updated_at: Some(Timestamp(2)) },
+        Command::DeleteUpstream(UpstreamId(1)),
+        Command::Link { registry: RegistryId(1), upstream: UpstreamId(2), at_most: 7, across_groups: false },
+        Command::Link { registry: RegistryId(1), upstream: UpstreamId(2), at_most: 7, across_groups: true },
+        Command::MoveLink { id: LinkId(1), position: 2 },
+        Command::Unlink(LinkId(1)),
+        Command::DropInvalidated,
+        Command::Sweep(Timestamp(5)),
+        Command::SetAdminToken(TokenHash([7; 32])),
+        Command::EvictObjects(EvictObjects {
+            region: RegionId::default_region(),
+            live_bytes: 1,
+            protected: vec!["group default a/*:1".parse().unwrap()],
+            selected: Vec::new(),
+            forget_protected: false,
+            divided_bytes: 2,
+        }),
+        Command::RetireObjects {
+            region: RegionId::default_region(),
+            objects: vec![SizedObject { object: object(), size: 2 }],
+        },
+        Command::ForgetRetired { region: RegionId::default_region(), objects: vec![(Revision(4), object())] },
+        Command::CreateCleanupPolicy { group: GroupId(1), settings: cleanup() },
+        Command::UpdateCleanupPolicy(change),
+        Command::DeleteCleanupPolicy(GroupId(1)),
+        Command::BeginCleanup { group: GroupId(1), keep: None },
+        end(0),
+        end(4),
+        Command::DropUnused { group: GroupId(1), run: FencingToken(4), confirmed: Timestamp(u64::MAX) },
+        Command::CreateToken(token),
+        Command::SignOut { owner: "7".to_owned(), ends_at: Timestamp(2) },
+        Command::RevokeToken(TokenId(1)),
+        Command::RecordStories(vec![Story::sample("a", Timestamp(1))]),
+        Command::RecordTokenUses(vec![token_use]),
+        Command::AddSigningKey { sealed: sealed_key, public: [9; 32], newest: Some(SigningKeyId(1)) },
+        Command::RetireSigningKey(SigningKeyId(1)),
+        Command::ResealSigningKey { id: SigningKeyId(1), sealed: sealed() },
+        Command::PutIdentityProvider { id: Some(IdentityProviderId(1)), settings: provider_settings, at_most: 7 },
+        Command::DeleteIdentityProvider(IdentityProviderId(1)),
+        Command::PutClaimRule { id: None, settings: claim_rule(), at_most: 7 },
+        Command::DeleteClaimRule(ClaimRuleId(1)),
+        Command::PutGitLab { url: "https://b".parse().unwrap(), rules: project_rules() },
+        Command::DeleteGitLab,
+        Command::ResealCredentials {
+            upstream: UpstreamId(1),
+            password: sealed(),
+            id: CredentialId([4; 16]),
+            if_updated_at: Timestamp(5),
+        },
+    ] {
+        golden.add(&Proposal { at: Timestamp(0), command });
+    }
+}
+
+#[test]
+fn the_limits_are_separate_fields_of_the_proposal() {
+    let mut golden = Golden::new("limits_are_separate_fields_of_the_proposal");
+    let quota = ConfigurationQuota { per_group: 2, total: 3 };
+    for open_shared_upstreams in [false, true] {
+        let command = Box::new(Command::DeleteUpstream(UpstreamId(1)));
+        let command = Command::Within { quota, open_shared_upstreams, command };
+        golden.add(&Proposal { at: Timestamp(0), command });
+    }
+}

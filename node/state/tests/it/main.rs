@@ -1,0 +1,20 @@
+//! Integration tests of `roadstead-state`.
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
+
+mod access;
+mod anonymous_pulls;
+mod cleanup;
+mod entries;
+mod eviction_by_group;
+mod golden;
+mod meta;
+mod objects;
+mod quota;
+mod registries;
+mod replicas;
+mod statistics;
+mod statistics_by_image;
+mod stories;
+mod sweep;
+mod world;
+mod wrong_clocks;

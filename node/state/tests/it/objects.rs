@@ -1,0 +1,735 @@
+//! Stored objects: when they are retired, in which order they are evicted, and whether the space in use is right.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proptest::prelude::*;
+use roadstead_proto::cache::cleanup_preview::PreviewQuery;
+use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Touch};
+use roadstead_proto::cache::object::{
+    EvictObjects, Evicted, EvictionPosition, GroupUsage, Retired, SizedObject, StorageQuery, StorageView, StoreUsage,
+    StoredObject,
+};
+use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
+use roadstead_proto::epoch::{FencingToken, Revision};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::{Query, QueryResponse};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+use roadstead_state::rows::Rows;
+use roadstead_state::table::{self, Table};
+use roadstead_state::{query, read};
+
+use crate::world::{World, anonymous_upstream, by_digest, tag};
+
+pub(crate) const HOUR: u64 = 3_600_000;
+
+/// A world with one upstream.
+fn with_one_upstream() -> (World, UpstreamId) {
+    let mut world = World::new();
+    let registry = world.registry("default", "registry");
+    let upstream = world.upstream(registry, "a");
+    (world, upstream)
+}
+
+impl World {
+    pub(crate) fn storage(&self) -> StorageView {
+        let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
+        read::storage(&self.rows, &query).unwrap()
+    }
+
+    fn retired(&self) -> Vec<Digest> {
+        self.storage().retired.iter().map(|retired| retired.object.digest).collect()
+    }
+
+    pub(crate) fn live(&self) -> BTreeSet<Digest> {
+        let rows = self.rows.scan(Table::Locations, &[], None, usize::MAX).unwrap();
+        rows.iter().map(|(key, _)| table::parse_location_key(key).unwrap().0).collect()
+    }
+
+    /// Evicts with other protected images than before.
+    pub(crate) fn evict_fully(&mut self, live_bytes: u64, protected: &[&str]) {
+        while !self.eviction(EvictObjects { forget_protected: true, ..eviction(&[]) }).is_complete {}
+        while !self.evict(live_bytes, protected).is_complete {}
+    }
+
+    pub(crate) fn evict(&mut self, live_bytes: u64, protected: &[&str]) -> Evicted {
+        let protected = protected.iter().map(|pattern| pattern.parse().unwrap()).collect();
+        self.eviction(EvictObjects { live_bytes, protected, ..eviction(&[]) })
+    }
+
+    pub(crate) fn eviction(&mut self, eviction: EvictObjects) -> Evicted {
+        let divided_bytes = eviction.live_bytes;
+        match self.propose(Command::EvictObjects(EvictObjects { divided_bytes, ..eviction })) {
+            Ok(Outcome::Evicted(evicted)) => evicted,
+            other => panic!("expected an eviction, got {other:?}"),
+        }
+    }
+
+    pub(crate) fn use_entry(&mut self, entry: &EntryRef, downloads: u64) {
+        let touches =
+            vec![Touch { entry: entry.clone(), group: self.group(entry), downloads, downloaded_at: self.now }];
+        self.propose(Command::RecordUsage { region: self.region(), touches }).unwrap();
+    }
+
+    fn drop_invalidated(&mut self) {
+        while !matches!(
+            self.propose(Command::DropInvalidated),
+            Ok(Outcome::InvalidatedDropped { is_complete: true, .. })
+        ) {}
+    }
+
+    /// Pulls an image with one layer, and returns its manifest and its layer.
+    pub(crate) fn pull_image(
+        &mut self,
+        upstream: UpstreamId,
+        repository: &str,
+        manifest: &[u8],
+        layer: &[u8],
+    ) -> (EntryRef, EntryRef) {
+        let layer_entry = by_digest(upstream, repository, layer);
+        let tag = tag(upstream, repository, "1.0");
+        self.pull_manifest(&tag, manifest, ContentKind::Manifest, &[layer]);
+        self.pull(&layer_entry, layer, ContentKind::Blob);
+        (tag, layer_entry)
+    }
+}
+
+/// An eviction of these objects, or of all, until none is left.
+pub(crate) fn eviction(selected: &[&[u8]]) -> EvictObjects {
+    EvictObjects {
+        region: RegionId::default_region(),
+        live_bytes: 0,
+        protected: Vec::new(),
+        selected: selected.iter().map(|content| Digest::sha256(content)).collect(),
+        forget_protected: false,
+        divided_bytes: 0,
+    }
+}
+
+pub(crate) fn digests<const N: usize>(contents: [&[u8]; N]) -> Vec<Digest> {
+    contents.into_iter().map(Digest::sha256).collect()
+}
+
+#[test]
+fn an_object_is_retired_with_the_last_entry_that_refers_to_it() {
+    let (mut world, upstream) = with_one_upstream();
+    let first = by_digest(upstream, "a", b"layer");
+    let second = by_digest(upstream, "b", b"layer");
+    world.pull(&first, b"layer", ContentKind::Blob);
+    world.pull(&second, b"layer", ContentKind::Blob);
+    // The second download wrote an object that is not needed.
+    let usage =
+        StoreUsage { live_objects: 1, live_bytes: 5, retired_objects: 1, retired_bytes: 5, evicted_until: None };
+    assert_eq!(world.storage().usage, usage);
+    world.propose(Command::PurgeEntry(first)).unwrap();
+    assert_eq!((world.live().len(), world.retired().len()), (1, 1), "another repository still has it");
+    world.propose(Command::PurgeEntry(second)).unwrap();
+    assert_eq!((world.live().len(), world.retired().len()), (0, 2));
+}
+
+#[test]
+fn a_deleted_tag_takes_the_content_along_that_no_other_image_has() {
+    let (mut world, upstream) = with_one_upstream();
+    let layers: [&[u8]; 2] = [b"own layer", b"common layer"];
+    for layer in layers {
+        world.pull(&by_digest(upstream, "a", layer), layer, ContentKind::Blob);
+    }
+    world.pull_manifest(&tag(upstream, "a", "1"), b"manifest 1", ContentKind::Manifest, &layers);
+    world.pull_manifest(&tag(upstream, "a", "1.0"), b"manifest 1", ContentKind::Manifest, &layers);
+    world.pull_manifest(&tag(upstream, "a", "2"), b"manifest 2", ContentKind::Manifest, &layers[1..]);
+    world.propose(Command::PurgeEntry(tag(upstream, "a", "1"))).unwrap();
+    assert_eq!(world.live().len(), 4, "another tag refers to the same image");
+    world.propose(Command::PurgeEntry(tag(upstream, "a", "1.0"))).unwrap();
+    assert_eq!(world.live(), digests([&b"manifest 2"[..], b"common layer"]).into_iter().collect());
+    world.propose(Command::PurgeEntry(by_digest(upstream, "a", b"manifest 2"))).unwrap();
+    assert_eq!(world.live(), BTreeSet::new());
+}
+
+#[test]
+fn a_deleted_image_of_an_index_takes_its_layers_along_and_invalidated_tags_keep_nothing() {
+    let (mut world, upstream) = with_one_upstream();
+    let pull = |world: &mut World, index: &str| {
+        world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
+        world.pull_manifest(&by_digest(upstream, "a", b"amd64"), b"amd64", ContentKind::Manifest, &[b"layer"]);
+        world.pull_manifest(&tag(upstream, "a", index), b"index", ContentKind::Manifest, &[b"amd64"]);
+    };
+    pull(&mut world, "3");
+    world.propose(Command::PurgeEntry(by_digest(upstream, "a", b"amd64"))).unwrap();
+    assert_eq!(world.live(), digests([b"index"]).into_iter().collect());
+    world.propose(Command::PurgeUpstream(upstream)).unwrap();
+    world.drop_invalidated();
+    pull(&mut world, "3.20");
+    world.propose(Command::PurgeEntry(tag(upstream, "a", "3.20"))).unwrap();
+    assert_eq!(world.live(), BTreeSet::new());
+}
+
+#[test]
+fn no_command_removes_thousands_of_rows() {
+    let (mut world, upstream) = with_one_upstream();
+    let layers: Vec<Vec<u8>> = (0..800_u32).map(|number| number.to_be_bytes().to_vec()).collect();
+    let layers: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
+    let pull = |world: &mut World| {
+        for image in 0..6_u8 {
+            let tag = tag(upstream, "a", &image.to_string());
+            world.pull_manifest(&tag, &[image], ContentKind::Manifest, &layers);
+        }
+        world.now.0 += HOUR;
+    };
+    pull(&mut world);
+    let mut steps = 1;
+    while !world.evict(0, &[]).is_complete {
+        steps += 1;
+    }
+    assert!(steps >= 4 && world.live().is_empty(), "{steps} steps");
+    pull(&mut world);
+    world.propose(Command::PurgeUpstream(upstream)).unwrap();
+    let mut steps = 1;
+    while !matches!(world.propose(Command::DropInvalidated), Ok(Outcome::InvalidatedDropped { is_complete: true, .. }))
+    {
+        steps += 1;
+    }
+    assert!(steps >= 4 && world.live().is_empty(), "{steps} steps");
+}
+
+#[test]
+fn a_layer_of_more_than_a_thousand_repositories_is_evicted_with_all_its_entries_or_protected() {
+    let (mut world, upstream) = with_one_upstream();
+    for number in 0..1100 {
+        world.pull(&by_digest(upstream, &format!("repository{number:04}"), b"base"), b"base", ContentKind::Blob);
+    }
+    world.now.0 += HOUR;
+    world.evict_fully(0, &["repository1099"]);
+    assert_eq!(world.live().len(), 1);
+    world.now.0 += HOUR;
+    world.evict_fully(0, &[]);
+    assert_eq!(world.live(), BTreeSet::new());
+    assert_eq!(world.rows.scan(Table::ContentAccess, &[], None, usize::MAX).unwrap(), []);
+}
+
+#[test]
+fn images_are_evicted_although_a_clock_was_ahead_for_a_moment() {
+    let (mut world, upstream) = with_one_upstream();
+    world.now.0 += 1000 * HOUR;
+    world.pull_image(upstream, "a", b"manifest 1", b"layer 1");
+    world.now.0 -= 900 * HOUR;
+    world.pull_image(upstream, "b", b"manifest 2", b"layer 2");
+    world.evict_fully(0, &[]);
+    assert_eq!(world.live(), BTreeSet::new());
+}
+
+#[test]
+fn a_purge_of_an_upstream_retires_its_objects() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull_image(upstream, "a", b"manifest", b"layer");
+    world.propose(Command::PurgeUpstream(upstream)).unwrap();
+    let again = by_digest(upstream, "a", b"new");
+    world.pull(&again, b"new", ContentKind::Blob);
+    world.drop_invalidated();
+    assert_eq!(world.live(), digests([b"new"]).into_iter().collect());
+    assert_eq!(world.retired().len(), 2);
+    assert!(world.paths(upstream, None)[0].contains("blobs"), "entries of the new epoch stay");
+    world.propose(Command::DeleteUpstream(upstream)).unwrap();
+    world.drop_invalidated();
+    assert_eq!(world.live(), BTreeSet::new());
+}
+
+#[test]
+fn images_that_were_not_used_for_longest_are_evicted_first_and_as_a_whole() {
+    let (mut world, upstream) = with_one_upstream();
+    let (old, _) = world.pull_image(upstream, "old", b"manifest 1", b"layer 1");
+    world.now.0 += HOUR;
+    world.pull_image(upstream, "new", b"manifest 2", b"layer 2");
+    world.now.0 += HOUR;
+    // A client that has the image only checks its tag. The whole image counts as used.
+    world.use_entry(&old, 0);
+    world.now.0 += HOUR;
+    let all = world.storage().usage.live_bytes;
+    let evicted = world.evict(all - 1, &[]);
+    assert_eq!((evicted.objects, world.live()), (2, digests([b"manifest 1", b"layer 1"]).into_iter().collect()));
+    assert_eq!(world.paths(upstream, Some("new")), ["new/manifests/1.0"], "entries without content are not listed");
+    assert_eq!(world.evict(all, &[]), Evicted { is_complete: true, ..Evicted::default() });
+}
+
+#[test]
+fn a_use_counts_in_its_region_although_another_region_uses_the_image_more_often() {
+    let (mut world, upstream) = with_one_upstream();
+    let (image, _) = world.pull_image(upstream, "a", b"manifest", b"layer");
+    let here = Some("here".parse().unwrap());
+    let elsewhere = world.region.clone();
+    world.region.clone_from(&here);
+    world.pull_image(upstream, "a", b"manifest", b"layer");
+    for _ in 0..5 {
+        for (region, later) in [(&elsewhere, HOUR), (&here, HOUR / 10)] {
+            world.now.0 += later;
+            world.region.clone_from(region);
+            world.use_entry(&image, 0);
+        }
+    }
+    for content in [&b"manifest"[..], b"layer"] {
+        let key = table::location_key(&Digest::sha256(content), &world.region());
+        let row = world.rows.get(Table::Objects, &key).unwrap().unwrap();
+        assert_eq!(StoredObject::decode(&row).unwrap().last_used, world.now);
+    }
+}
+
+#[test]
+fn selected_objects_are_evicted_although_others_are_older() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull_image(upstream, "old", b"manifest 1", b"layer 1");
+    world.now.0 += HOUR;
+    world.pull_image(upstream, "new", b"manifest 2", b"layer 2");
+    world.now.0 += HOUR;
+    let eviction = eviction(&[b"manifest 2", b"layer 2", b"unknown"]);
+    let evicted = world.propose(Command::EvictObjects(eviction)).unwrap();
+    assert_eq!(evicted, Outcome::Evicted(Evicted { objects: 2, bytes: 17, is_complete: true }));
+    assert_eq!(world.live(), digests([b"manifest 1", b"layer 1"]).into_iter().collect());
+}
+
+#[test]
+fn a_base_layer_stays_while_an_image_of_any_repository_has_it() {
+    const IMAGES: usize = 250;
+    let (mut world, upstream) = with_one_upstream();
+    let base = by_digest(upstream, "r000", b"base");
+    let manifest = |image: usize| format!("manifest {image:03}").into_bytes();
+    for image in 0..IMAGES {
+        world.pull_image(upstream, &format!("r{image:03}"), &manifest(image), b"base");
+        world.now.0 += 10;
+    }
+    world.now.0 += HOUR;
+    let size = manifest(0).len() as u64;
+    world.evict_fully(4 + 2 * size, &[]);
+    let last = [manifest(IMAGES - 2), manifest(IMAGES - 1)];
+    assert_eq!(world.live(), digests([&last[0][..], &last[1], b"base"]).into_iter().collect());
+    assert_eq!(world.paths(upstream, Some("r000")), ["r000/manifests/1.0"], "evicted images have no content");
+    assert!(world.propose(Command::PurgeEntry(base)).is_ok());
+    for image in IMAGES - 2..IMAGES {
+        world.propose(Command::PurgeEntry(tag(upstream, &format!("r{image:03}"), "1.0"))).unwrap();
+    }
+    assert_eq!(world.live(), BTreeSet::new(), "the layer goes with its last image");
+}
+
+#[test]
+fn a_layer_goes_with_the_last_of_several_evicted_indexes() {
+    let (mut world, upstream) = with_one_upstream();
+    for (index, platform) in [(&b"index 1"[..], &b"platform 1"[..]), (b"index 2", b"platform 2")] {
+        let digest = std::str::from_utf8(index).unwrap().replace(' ', "-");
+        world.pull_manifest(&tag(upstream, "a", &digest), index, ContentKind::Manifest, &[platform]);
+        world.pull_manifest(&by_digest(upstream, "a", platform), platform, ContentKind::Manifest, &[b"base"]);
+        world.pull(&by_digest(upstream, "a", b"base"), b"base", ContentKind::Blob);
+        world.now.0 += HOUR;
+        // The whole images were used at the same time.
+        world.use_entry(&tag(upstream, "a", &digest), 0);
+        world.now.0 += HOUR;
+    }
+    world.pull_image(upstream, "b", b"manifest", b"layer");
+    world.now.0 += HOUR;
+    let all = world.storage().usage.live_bytes;
+    // Without the layer, there is no room to make.
+    let evicted = world.evict(all - 2 * (7 + 10), &[]);
+    assert!(evicted.is_complete);
+    assert_eq!(world.live(), digests([&b"manifest"[..], b"layer"]).into_iter().collect());
+}
+
+#[test]
+fn an_image_that_is_evicted_for_a_share_leaves_its_layers_to_older_images() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull_image(upstream, "old", b"manifest 1", b"base");
+    world.now.0 += 10;
+    world.pull_image(upstream, "new", b"manifest 2", b"base");
+    world.now.0 += HOUR;
+    world.propose(Command::EvictObjects(eviction(&[b"manifest 2"]))).unwrap();
+    assert_eq!(world.live(), digests([&b"manifest 1"[..], b"base"]).into_iter().collect());
+    assert_eq!(world.paths(upstream, Some("old")).len(), 3);
+}
+
+#[test]
+fn a_layer_that_was_stored_before_its_manifest_is_evicted_with_it() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
+    world.now.0 += 30_000;
+    world.pull_manifest(&tag(upstream, "a", "1.0"), b"manifest", ContentKind::Manifest, &[b"layer"]);
+    world.now.0 += HOUR;
+    world.evict(5, &[]);
+    assert_eq!(world.live(), BTreeSet::new());
+}
+
+#[test]
+fn an_image_that_was_pulled_slowly_is_evicted_as_a_whole() {
+    const MINUTE: u64 = 60_000;
+    let (mut world, upstream) = with_one_upstream();
+    let layer = |content: &[u8]| by_digest(upstream, "a", content);
+    world.pull_manifest(&tag(upstream, "a", "slow"), b"slow", ContentKind::Manifest, &[b"slow layer", b"shared"]);
+    world.now.0 += MINUTE;
+    world.pull_manifest(&tag(upstream, "a", "fast"), b"fast", ContentKind::Manifest, &[b"fast layer", b"shared"]);
+    world.pull(&layer(b"fast layer"), b"fast layer", ContentKind::Blob);
+    world.now.0 += 5 * MINUTE;
+    world.pull(&layer(b"slow layer"), b"slow layer", ContentKind::Blob);
+    world.pull(&layer(b"shared"), b"shared", ContentKind::Blob);
+    world.now.0 += HOUR;
+    let all = world.storage().usage.live_bytes;
+    world.evict(all - 5, &[]);
+    let others = digests([b"fast", b"fast layer", b"shared"]).into_iter().collect();
+    assert_eq!(world.live(), others, "the other image still needs the shared layer");
+}
+
+#[test]
+fn a_signature_stays_as_long_as_its_image_is_used_or_protected() {
+    for is_protected in [false, true] {
+        let (mut world, upstream) = with_one_upstream();
+        world.pull_image(upstream, "a", b"manifest", b"layer");
+        let signature = tag(upstream, "a", &format!("sha256-{}.sig", Digest::sha256(b"manifest").hex()));
+        world.pull_manifest(&signature, b"signature", ContentKind::Manifest, &[b"payload"]);
+        world.pull(&by_digest(upstream, "a", b"payload"), b"payload", ContentKind::Blob);
+        let signed = world.live();
+        let live_bytes = world.storage().usage.live_bytes;
+        world.now.0 += 2 * HOUR;
+        world.pull_image(upstream, "b", b"other manifest", b"other layer");
+        world.now.0 += 2 * HOUR;
+        if is_protected {
+            world.evict_fully(0, &["a:1.0"]);
+        } else {
+            world.use_entry(&tag(upstream, "a", "1.0"), 0);
+            world.evict_fully(live_bytes, &[]);
+        }
+        assert_eq!(world.live(), signed, "protected: {is_protected}");
+    }
+}
+
+#[test]
+fn protected_images_are_never_evicted() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull_image(upstream, "base/python", b"manifest 1", b"layer 1");
+    world.pull_image(upstream, "base/node", b"manifest 2", b"layer 2");
+    world.pull(&by_digest(upstream, "base/node", b"untagged"), b"untagged", ContentKind::Blob);
+    world.pull_image(upstream, "other", b"manifest 3", b"layer 3");
+    world.now.0 += HOUR;
+    world.evict_fully(0, &["*/python", "base/node:1.*"]);
+    let kept = digests([b"manifest 1", b"layer 1", b"manifest 2", b"layer 2"]);
+    assert_eq!(world.live(), kept.into_iter().collect());
+}
+
+#[test]
+fn a_protected_image_keeps_a_layer_that_another_upstream_of_its_registry_delivered() {
+    let mut world = World::new();
+    let registry = world.registry("default", "registry");
+    let [first, second] = ["a", "b"].map(|host| world.upstream(registry, host));
+    world.pull(&by_digest(second, "app", b"layer"), b"layer", ContentKind::Blob);
+    world.pull_manifest(&tag(second, "app", "old"), b"old", ContentKind::Manifest, &[b"layer"]);
+    world.pull_manifest(&tag(first, "app", "new"), b"new", ContentKind::Manifest, &[b"layer"]);
+    world.now.0 += HOUR;
+    world.evict_fully(0, &["app:new"]);
+    assert_eq!(world.live(), digests([&b"new"[..], b"layer"]).into_iter().collect());
+    world.evict_fully(0, &[]);
+    assert_eq!(world.live(), BTreeSet::new());
+}
+
+#[test]
+fn images_that_are_no_longer_protected_are_evicted_in_the_order_of_their_last_use() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull_image(upstream, "old", b"manifest 1", b"layer 1");
+    world.now.0 += HOUR;
+    world.evict_fully(0, &["**"]);
+    assert_eq!(world.live().len(), 2);
+    world.pull_image(upstream, "new", b"manifest 2", b"layer 2");
+    world.now.0 += HOUR;
+    let all = world.storage().usage.live_bytes;
+    world.evict_fully(all - 1, &[]);
+    assert_eq!(world.live(), digests([b"manifest 2", b"layer 2"]).into_iter().collect());
+}
+
+/// An ideal cache of the same size: images in the order of their last use.
+#[derive(Default)]
+struct IdealLru {
+    images: Vec<(usize, u64)>,
+}
+
+impl IdealLru {
+    /// Returns whether the image was stored.
+    fn pull(&mut self, image: usize, size: u64, capacity: u64) -> bool {
+        let stored = self.images.iter().position(|(other, _)| *other == image);
+        stored.map(|at| self.images.remove(at));
+        self.images.push((image, size));
+        while self.images.iter().map(|(_, size)| size).sum::<u64>() > capacity {
+            self.images.remove(0);
+        }
+        stored.is_some()
+    }
+}
+
+#[test]
+fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
+    const IMAGES: usize = 400;
+    const PULLS: u32 = 8_000;
+    let (mut world, upstream) = with_one_upstream();
+    let layer = |image: usize| vec![b'x'; 100 + image * 37 % 900 + image];
+    let size = |image: usize| layer(image).len() as u64 + 4;
+    let budget = (0..IMAGES).map(size).sum::<u64>() / 10;
+    let mut ideal = IdealLru::default();
+    let mut hits = 0;
+    let mut ideal_hits = 0;
+    let mut random = 1_u64;
+    for _ in 0..PULLS {
+        world.now.0 += 30_000;
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        // Some images are pulled much more often than others, and the favourites change with time.
+        let popularity = (random >> 33) as f64 / f64::from(1_u32 << 31);
+        let favourites = (world.now.0 / HOUR) as usize;
+        let image = ((popularity.powi(3) * IMAGES as f64) as usize + favourites) % IMAGES;
+        let name = format!("image{image}");
+        let manifest = image.to_be_bytes();
+        let layer = layer(image);
+        let live = |world: &World, content: &[u8]| {
+            let key = table::location_key(&Digest::sha256(content), &RegionId::default_region());
+            world.rows.get(Table::Locations, &key).unwrap().is_some()
+        };
+        let is_hit = live(&world, &manifest[4..]) && live(&world, &layer);
+        hits += u32::from(is_hit);
+        ideal_hits += u32::from(ideal.pull(image, size(image), budget));
+        if !is_hit {
+            world.pull_image(upstream, &name, &manifest[4..], &layer);
+        }
+        world.use_entry(&tag(upstream, &name, "1.0"), 1);
+        world.use_entry(&by_digest(upstream, &name, &layer), 1);
+        let usage = world.storage().usage;
+        if usage.bytes() >= budget / 100 * 92 {
+            world.evict(budget / 100 * 89, &[]);
+            let objects = world.storage().retired.iter().map(|retired| (retired.revision, retired.object)).collect();
+            world.propose(Command::ForgetRetired { region: RegionId::default_region(), objects }).unwrap();
+        }
+        assert!(world.storage().usage.bytes() <= budget);
+    }
+    assert!(ideal_hits > PULLS / 4 && f64::from(hits) >= 0.95 * f64::from(ideal_hits), "{hits} of {ideal_hits}");
+}
+
+#[test]
+fn a_preview_has_what_a_cleanup_removes_and_changes_nothing() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull_image(upstream, "old", b"manifest 1", b"large layer");
+    world.pull_image(upstream, "other", b"manifest 2", b"layer");
+    world.now.0 += 2 * HOUR;
+    world.pull_image(upstream, "new", b"manifest 3", b"layer");
+    let region = RegionId::default_region();
+    let rows = world.rows.clone();
+    let query =
+        PreviewQuery { group: GroupId(1), keep: Duration::from_secs(3600), region, at: Timestamp(world.now.0 + 1) };
+    let response = query::run(&world.rows, &Query::Preview(query), Revision(1_000)).unwrap();
+    let QueryResponse::Preview(preview) = response else { panic!("{response:?}") };
+    let images: Vec<_> = preview.images.iter().map(|image| (image.repository.as_str(), image.bytes)).collect();
+    // The shared layer stays, because another image refers to it.
+    assert_eq!((preview.entries, preview.objects, preview.is_complete), (6, 3, true));
+    assert_eq!(images, [("old", 21), ("other", 10)]);
+    assert!(world.rows == rows, "a preview changes nothing");
+}
+
+#[test]
+fn only_an_object_that_no_location_names_is_retired_on_request() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
+    let region = RegionId::default_region();
+    let live = world.rows.scan(Table::Locations, &[], None, 1).unwrap().remove(0).1;
+    let live = BlobLocation::decode(&live).unwrap();
+    let unknown = ObjectKey { token: FencingToken(live.key.token.0 + 1), ..live.key };
+    let before = world.storage();
+    for (object, retired) in [(live.key, 0), (unknown, 1)] {
+        let objects = vec![SizedObject { object, size: live.size }];
+        world.propose(Command::RetireObjects { region: region.clone(), objects }).unwrap();
+        assert_eq!(world.retired().len(), retired);
+    }
+    let forget = |retired: &Retired| (retired.revision, retired.object);
+    let objects = world.storage().retired.iter().map(forget).collect();
+    world.propose(Command::ForgetRetired { region, objects }).unwrap();
+    assert_eq!(world.storage(), before);
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Pull {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
+    PullImage {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
+    Purge {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
+    PurgeUpstream(u64),
+    MoveUpstream(u64, bool),
+    DeleteUpstream(u64),
+    Use {
+        upstream: u64,
+        repository: u8,
+        content: u8,
+    },
+    Prefetching(bool),
+    Evict(u64),
+    Retire(u8),
+    Forget,
+    DropInvalidated,
+    /// The clock is found to be an hour ahead.
+    SetClockBack,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let of = || (1_u64..4, 0_u8..2, 0_u8..4);
+    prop_oneof![
+        6 => of().prop_map(|(upstream, repository, content)| Step::Pull { upstream, repository, content }),
+        4 => of().prop_map(|(upstream, repository, content)| Step::PullImage { upstream, repository, content }),
+        2 => of().prop_map(|(upstream, repository, content)| Step::Purge { upstream, repository, content }),
+        1 => (1_u64..4).prop_map(Step::PurgeUpstream),
+        1 => (1_u64..4, any::<bool>()).prop_map(|(upstream, moved)| Step::MoveUpstream(upstream, moved)),
+        1 => (3_u64..4).prop_map(Step::DeleteUpstream),
+        4 => of().prop_map(|(upstream, repository, content)| Step::Use { upstream, repository, content }),
+        1 => any::<bool>().prop_map(Step::Prefetching),
+        2 => (0_u64..40).prop_map(Step::Evict),
+        1 => (0_u8..4).prop_map(Step::Retire),
+        1 => Just(Step::Forget),
+        1 => Just(Step::DropInvalidated),
+        1 => Just(Step::SetClockBack),
+    ]
+}
+
+fn run(world: &mut World, step: Step) {
+    let repository = |number: u8| format!("repository{number}");
+    let exists = |world: &World, id: u64| world.configuration().upstreams.iter().any(|upstream| upstream.id.0 == id);
+    let region = RegionId::default_region();
+    match step {
+        Step::Pull { upstream, repository: name, content } if exists(world, upstream) => {
+            let entry = by_digest(UpstreamId(upstream), &repository(name), &[content]);
+            world.pull(&entry, &[content], ContentKind::Blob);
+        }
+        Step::PullImage { upstream, repository: name, content } if exists(world, upstream) => {
+            let entry = tag(UpstreamId(upstream), &repository(name), "latest");
+            world.pull_manifest(&entry, &[content, content], ContentKind::Manifest, &[&[content], &[content ^ 1]]);
+        }
+        Step::Purge { upstream, repository: name, content } => {
+            let entry = by_digest(UpstreamId(upstream), &repository(name), &[content]);
+            drop(world.propose(Command::PurgeEntry(entry)));
+        }
+        Step::PurgeUpstream(id) => drop(world.propose(Command::PurgeUpstream(UpstreamId(id)))),
+        Step::MoveUpstream(id, moved) => {
+            let settings = anonymous_upstream(&format!("{}{moved}", ["a", "b", "c"][id as usize - 1]));
+            drop(world.propose(Command::UpdateUpstream { id: UpstreamId(id), settings, if_updated_at: None }));
+        }
+        Step::DeleteUpstream(id) => drop(world.propose(Command::DeleteUpstream(UpstreamId(id)))),
+        Step::Use { upstream, repository: name, content } if exists(world, upstream) => {
+            world.use_entry(&tag(UpstreamId(upstream), &repository(name), "latest"), 0);
+            world.use_entry(&by_digest(UpstreamId(upstream), &repository(name), &[content]), 1);
+        }
+        Step::Prefetching(is_prefetching) => world.is_prefetching = is_prefetching,
+        Step::Evict(bytes) => drop(world.evict(bytes, &[])),
+        Step::Retire(content) => {
+            let key = table::location_key(&Digest::sha256(&[content]), &region);
+            let Some(live) = world.rows.get(Table::Locations, &key).unwrap() else { return };
+            let live = BlobLocation::decode(&live).unwrap();
+            let objects = vec![SizedObject { object: live.key, size: live.size }];
+            drop(world.propose(Command::RetireObjects { region, objects }));
+        }
+        Step::Forget => {
+            let objects = world.storage().retired.iter().map(|retired| (retired.revision, retired.object)).collect();
+            drop(world.propose(Command::ForgetRetired { region, objects }));
+        }
+        Step::DropInvalidated => drop(world.propose(Command::DropInvalidated)),
+        Step::SetClockBack => world.now = Timestamp(world.now.0.saturating_sub(HOUR)),
+        Step::Pull { .. } | Step::PullImage { .. } | Step::Use { .. } => {}
+    }
+}
+
+/// Checks the invariants that `stored/objects.rs` states, by comparing all rows.
+fn check(world: &World) -> Result<(), TestCaseError> {
+    let rows = |table| world.rows.scan(table, &[], None, usize::MAX).unwrap();
+    let accesses: BTreeSet<_> =
+        rows(Table::ContentAccess).iter().map(|(key, _)| table::entry_of_content_key(key).unwrap()).collect();
+    let references: BTreeSet<_> =
+        rows(Table::References).iter().map(|(key, _)| table::entry_of_reference_key(key).unwrap()).collect();
+    prop_assert_eq!(&accesses, &references, "each content access has a reference");
+    let configuration = world.configuration();
+    for (key, value) in rows(Table::ContentAccess) {
+        let entry = table::entry_of_content_key(&key).unwrap();
+        let access = ContentAccess::decode(&value).unwrap();
+        let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == entry.upstream);
+        prop_assert_eq!(
+            upstream.map(|upstream| upstream.epoch),
+            Some(access.upstream_epoch),
+            "{:?} is invalidated",
+            entry
+        );
+    }
+    let referenced: BTreeSet<_> = accesses.iter().filter_map(|entry| entry.reference.digest().copied()).collect();
+    let mut objects = BTreeMap::new();
+    let mut order = BTreeSet::new();
+    let mut usage = StoreUsage::default();
+    let mut groups: BTreeMap<Vec<u8>, GroupUsage> = BTreeMap::new();
+    for (key, value) in rows(Table::Objects) {
+        let (digest, region) = table::parse_location_key(&key).unwrap();
+        let object = StoredObject::decode(&value).unwrap();
+        let of_group = groups.entry(table::group_usage_key(&region, object.group)).or_default();
+        of_group.bytes += object.size;
+        of_group.unread_bytes += if object.is_unread { object.size } else { 0 };
+        let queue = table::group_queue(&region, object.group, object.is_unread);
+        order.insert(table::eviction_key(&queue, EvictionPosition::used_at(object.last_used), object.kind, &digest));
+        objects.insert(digest, object);
+        usage.live_objects += 1;
+        usage.live_bytes += object.size;
+    }
+    prop_assert_eq!(&objects.keys().copied().collect::<BTreeSet<_>>(), &world.live(), "each location has an object");
+    let order_rows = rows(Table::EvictionOrder).into_iter();
+    prop_assert_eq!(&order, &order_rows.map(|(key, _)| key).collect());
+    let group_rows = rows(Table::GroupUsage).into_iter();
+    let group_rows = group_rows.map(|(key, value)| (key, GroupUsage::decode(&value).unwrap())).collect();
+    prop_assert_eq!(&groups, &group_rows, "the space that a group takes is the sum of its objects");
+    prop_assert!(world.live().is_subset(&referenced), "an object without references is retired");
+    let retired = world.storage().retired;
+    prop_assert!(retired.iter().all(|retired| !retired.is_live), "a live object is retired");
+    usage.retired_objects = retired.len() as u64;
+    usage.retired_bytes = retired.iter().map(|retired| retired.size).sum();
+    usage.evicted_until = world.storage().usage.evicted_until;
+    prop_assert_eq!(world.storage().usage, usage, "the space in use is the sum of the rows");
+    Ok(())
+}
+
+proptest! {
+    #[test]
+    fn the_tables_of_objects_agree_after_any_commands(
+        steps in proptest::collection::vec(step(), 0..60),
+    ) {
+        let mut world = World::new();
+        for (host, group) in [("a", "group"), ("b", "group"), ("c", "other")] {
+            let registry = world.registry(group, host);
+            world.upstream(registry, host);
+        }
+        for step in steps {
+            world.now = Timestamp(world.now.0 + 120_000);
+            run(&mut world, step);
+        }
+        world.drop_invalidated();
+        check(&world)?;
+    }
+}
+
+#[test]
+fn a_preview_does_not_show_what_other_groups_have() {
+    let (mut world, upstream) = with_one_upstream();
+    world.pull_image(upstream, "old", b"manifest", b"large layer");
+    world.now.0 += 2 * HOUR;
+    let previewed = |world: &World| {
+        let region = RegionId::default_region();
+        let keep = Duration::from_secs(3600);
+        let query = Query::Preview(PreviewQuery { group: GroupId(1), keep, region, at: Timestamp(world.now.0 + 1) });
+        query::run(&world.rows, &query, Revision(1_000)).unwrap()
+    };
+    let alone = previewed(&world);
+    assert!(matches!(&alone, QueryResponse::Preview(preview) if preview.objects == 2), "{alone:?}");
+    let theirs = world.registry("other", "theirs");
+    let theirs = world.upstream(theirs, "a");
+    world.pull_image(theirs, "copy", b"manifest", b"large layer");
+    assert_eq!(previewed(&world), alone);
+}

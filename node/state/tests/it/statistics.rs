@@ -1,0 +1,185 @@
+//! Statistics by half hour and by day.
+
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::records::statistics::Series::{self, Accounts, Totals};
+use roadstead_proto::records::statistics::{Counts, HalfHour, Resolution, StatisticsQuery, StatisticsRow};
+use roadstead_proto::time::Timestamp;
+use roadstead_state::read;
+use roadstead_state::rows::Rows as _;
+use roadstead_state::table::Table;
+
+use crate::world::World;
+
+const TODAY: Day = Day(20_784);
+const YESTERDAY: Day = Day(20_783);
+const GROUP_ROWS_MAX: u64 = limits::SERIES_ROWS_MAX / 2;
+
+/// Registry 1 in group 1, and registry 2 in group 2.
+fn world() -> World {
+    let mut world = World::new();
+    world.registry("1", "ours");
+    world.registry("2", "theirs");
+    world.now = TODAY.start();
+    world
+}
+
+fn at(day: Day, index: u8) -> Timestamp {
+    HalfHour::in_day(day, index).start()
+}
+
+fn pulls(at: Timestamp, registry: u64, upstream: u64, pulls: u64) -> StatisticsRow {
+    let counts = Some(Counts { pulls, ..Counts::default() });
+    StatisticsRow {
+        start: at.0,
+        registry: Some(registry),
+        upstream: Some(upstream),
+        counts,
+        ..StatisticsRow::default()
+    }
+}
+
+fn of_account(row: StatisticsRow, account: impl ToString) -> StatisticsRow {
+    StatisticsRow { series: Accounts.into(), account: account.to_string(), ..row }
+}
+
+pub(crate) fn ever(series: Series, resolution: Resolution) -> StatisticsQuery {
+    let total = StatisticsQuery::total(series, Timestamp(0), Timestamp(u64::MAX));
+    StatisticsQuery { resolution: resolution.into(), ..total }
+}
+
+impl World {
+    pub(crate) fn report(&mut self, rows: impl IntoIterator<Item = StatisticsRow>) {
+        let applied = self.apply(Command::RecordStatistics(rows.into_iter().collect()));
+        assert_eq!((applied.outcome, applied.changes), (Ok(Outcome::Done), vec![]), "gateways are not notified");
+    }
+
+    pub(crate) fn rows_in(&self, table: Table) -> usize {
+        self.rows.scan(table, &[], None, usize::MAX).unwrap().len()
+    }
+
+    fn sums(&self, query: &StatisticsQuery) -> Vec<StatisticsRow> {
+        let page = read::statistics(&self.rows, query).unwrap();
+        assert!(!page.is_cut && !page.has_next);
+        page.rows
+    }
+
+    /// The oldest period first.
+    fn pulls_by_period(&self, query: &StatisticsQuery) -> Vec<(Timestamp, u64)> {
+        self.sums(query).iter().rev().map(|sum| (Timestamp(sum.start), sum.counts().pulls)).collect()
+    }
+
+    fn pull_sums(&self, query: &StatisticsQuery) -> Vec<u64> {
+        self.sums(query).iter().map(|sum| sum.counts().pulls).collect()
+    }
+}
+
+#[test]
+fn traffic_is_summed_by_half_hour_hour_day_and_time_span() {
+    let mut world = world();
+    world.report([pulls(at(TODAY, 1), 1, 1, 8), pulls(at(YESTERDAY, 47), 1, 1, 2)]);
+    world.report([pulls(at(YESTERDAY, 46), 1, 1, 1), pulls(at(YESTERDAY, 47), 1, 1, 4)]);
+    for (step, expected) in [
+        (Resolution::HalfHour, vec![(at(YESTERDAY, 46), 1), (at(YESTERDAY, 47), 6), (at(TODAY, 1), 8)]),
+        (Resolution::Hour, vec![(at(YESTERDAY, 46), 7), (at(TODAY, 0), 8)]),
+        (Resolution::Day, vec![(at(YESTERDAY, 0), 7), (at(TODAY, 0), 8)]),
+        (Resolution::Total, vec![(Timestamp(0), 15)]),
+    ] {
+        assert_eq!(world.pulls_by_period(&ever(Totals, step)), expected, "{step:?}");
+    }
+}
+
+#[test]
+fn a_time_span_includes_the_half_hours_that_it_overlaps() {
+    let mut world = world();
+    world.report(
+        [(YESTERDAY, 46, 1), (YESTERDAY, 47, 2), (TODAY, 0, 4)]
+            .map(|(day, index, count)| pulls(at(day, index), 1, 1, count)),
+    );
+    let total = |from, to| world.pull_sums(&StatisticsQuery::total(Totals, from, to));
+    assert_eq!(total(at(YESTERDAY, 47), at(TODAY, 0)), [2]);
+    assert_eq!(total(Timestamp(at(YESTERDAY, 47).0 - 1), Timestamp(at(TODAY, 0).0 + 1)), [7]);
+    assert!(total(at(TODAY, 0), at(TODAY, 0)).is_empty());
+}
+
+#[test]
+fn traffic_is_filtered_and_divided_by_group_registry_and_upstream() {
+    let mut world = world();
+    let now = world.now;
+    let mut faulty = pulls(now, 1, 2, 2);
+    faulty.counts.as_mut().unwrap().paused_requests = 1;
+    world.report([pulls(now, 1, 1, 1), faulty, pulls(now, 2, 1, 4), pulls(now, 99, 1, 8)]);
+    let all = || ever(Totals, Resolution::Total);
+    for (query, expected) in [
+        (all(), vec![7]),
+        (StatisticsQuery { by_group: true, ..all() }, vec![3, 4]),
+        (StatisticsQuery { by_upstream: true, ..all() }, vec![5, 2]),
+        (StatisticsQuery { by_upstream: true, only_faults: true, ..all() }, vec![2]),
+        (StatisticsQuery { group: Some(2), ..all() }, vec![4]),
+        (StatisticsQuery { registry: Some(1), ..all() }, vec![3]),
+        (StatisticsQuery { upstream: Some(1), ..all() }, vec![5]),
+        (StatisticsQuery { group: Some(2), registry: Some(1), ..all() }, vec![]),
+    ] {
+        assert_eq!(world.pull_sums(&query), expected, "{query:?}");
+    }
+}
+
+#[test]
+fn a_group_beyond_its_rows_loses_only_detail_and_leaves_rows_to_others() {
+    let mut world = world();
+    let now = world.now;
+    world.report((0..GROUP_ROWS_MAX + 3).map(|account| of_account(pulls(now, 1, 1, 1), account)));
+    world.report([of_account(pulls(now, 2, 1, 1), "other")]);
+    world.report((1..=GROUP_ROWS_MAX + 5).map(|upstream| pulls(now, 1, upstream, 1)));
+
+    let accounts =
+        world.sums(&StatisticsQuery { by_upstream: true, by_account: true, ..ever(Accounts, Resolution::Total) });
+    assert_eq!(accounts.len() as u64, GROUP_ROWS_MAX + 2);
+    assert_eq!((accounts[0].upstream, &*accounts[0].account, accounts[0].counts().pulls), (Some(1), "", 3));
+    assert!(accounts.iter().any(|sum| sum.account == "other"));
+    let totals = world.sums(&StatisticsQuery { by_upstream: true, ..ever(Totals, Resolution::Total) });
+    assert_eq!((totals.len() as u64, totals[0].upstream, totals[0].counts().pulls), (GROUP_ROWS_MAX + 1, None, 5));
+}
+
+#[test]
+fn a_large_answer_keeps_the_newest_periods() {
+    let mut world = world();
+    for day in [YESTERDAY, TODAY] {
+        world.report((1..=120).flat_map(|upstream| (0..48).map(move |index| pulls(at(day, index), 1, upstream, 1))));
+    }
+    let result = read::statistics(
+        &world.rows,
+        &StatisticsQuery { by_upstream: true, limit: 10_000, ..ever(Totals, Resolution::HalfHour) },
+    )
+    .unwrap();
+    assert_eq!((result.has_next, result.rows.len()), (true, 10_000));
+    assert_eq!(result.rows[0].start, at(TODAY, 47).0);
+}
+
+#[test]
+fn half_hours_are_kept_for_40_days_and_days_for_400() {
+    let mut world = world();
+    let report = pulls(at(TODAY, 10), 1, 1, 1);
+    world.report([report.clone(), of_account(report, "ci")]);
+    world.sweep_after_days(40);
+    assert_eq!(world.pull_sums(&ever(Totals, Resolution::Hour)), [1]);
+    world.sweep_after_days(1);
+    assert_eq!(world.rows_in(Table::StatisticsByHalfHour), 0);
+    world.sweep_after_days(359);
+    assert_eq!(
+        world.pull_sums(&StatisticsQuery::total(Totals, at(TODAY, 20), world.now)),
+        [1],
+        "an old day counts as a whole"
+    );
+    world.sweep_after_days(1);
+    assert_eq!(world.rows_in(Table::StatisticsByDay), 0);
+}
+
+#[test]
+fn traffic_of_a_gateway_whose_clock_is_far_ahead_counts_now() {
+    let mut world = world();
+    world.report([pulls(at(TODAY.after(2), 5), 1, 1, 1)]);
+    assert_eq!(world.pulls_by_period(&ever(Totals, Resolution::HalfHour)), [(world.now, 1)]);
+}

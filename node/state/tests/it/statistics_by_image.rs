@@ -1,0 +1,279 @@
+//! The series of the statistics that has repositories, tags and accounts.
+
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::records::statistics::{
+    Counts, Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
+};
+use roadstead_state::read;
+use roadstead_state::table::Table;
+
+use crate::statistics::ever;
+use crate::world::World;
+
+const ONE: RegistryId = RegistryId(1);
+const TWO: RegistryId = RegistryId(2);
+const TODAY: Day = Day(20_784);
+/// The most rows per day for a single group.
+const GROUP_ROWS_MAX: u64 = limits::IMAGE_ROWS_MAX / 2;
+
+/// A world with registries 1 and 2 on a certain day.
+fn world() -> World {
+    let mut world = World::new();
+    world.registry("1", "hub");
+    world.registry("1", "quay");
+    world.now = TODAY.start();
+    world
+}
+
+/// `image` is `repository` or `repository:tag`.
+pub(crate) fn pulled(day: Day, registry: RegistryId, image: &str, account: &str, pulls: u64) -> StatisticsRow {
+    let (repository, tag) = image.split_once(':').unwrap_or((image, ""));
+    StatisticsRow {
+        start: day.start().0,
+        series: Series::Images.into(),
+        registry: Some(registry.0),
+        upstream: Some(7),
+        repository: repository.to_owned(),
+        tag: tag.to_owned(),
+        account: account.to_owned(),
+        counts: Some(Counts { pulls, hits: 1, served_bytes: 10 * pulls, last_pulled_at: pulls, ..Counts::default() }),
+        ..StatisticsRow::default()
+    }
+}
+
+/// One pull of each of many repositories.
+fn one_pull_each(registry: RegistryId, from: u64, to: u64) -> Vec<StatisticsRow> {
+    (from..to).map(|number| pulled(TODAY, registry, &format!("a/n{number}"), "ci", 1)).collect()
+}
+
+fn by_day() -> StatisticsQuery {
+    ever(Series::Images, Resolution::Day)
+}
+
+fn most_pulled() -> StatisticsQuery {
+    StatisticsQuery { most_pulled_first: true, ..ever(Series::Images, Resolution::Total) }
+}
+
+fn everything() -> StatisticsQuery {
+    StatisticsQuery { by_registry: true, by_upstream: true, by_image: true, by_account: true, limit: 100, ..by_day() }
+}
+
+impl World {
+    fn usage(&self, query: &StatisticsQuery) -> StatisticsPage {
+        read::statistics(&self.rows, query).unwrap()
+    }
+
+    /// Every row as a line of text.
+    fn lines(&self, query: &StatisticsQuery) -> Vec<String> {
+        self.usage(query).rows.iter().map(line).collect()
+    }
+}
+
+fn line(row: &StatisticsRow) -> String {
+    let day = (row.start / Day(1).start().0).checked_sub(20_000);
+    let numbers = [day, row.registry].map(|number| number.map(|number| number.to_string()).unwrap_or_default());
+    let image = if row.tag.is_empty() { row.repository.clone() } else { format!("{}:{}", row.repository, row.tag) };
+    let labels = [&numbers[0], &numbers[1], &image, &row.account].map(|text| if text.is_empty() { "-" } else { text });
+    format!("{} {}", labels.join(" "), row.counts().pulls)
+}
+
+#[test]
+fn reported_pulls_are_added_up() {
+    let mut world = world();
+    let first = pulled(TODAY, ONE, "library/python:3.11", "ci", 3);
+    world.report(vec![first.clone(), pulled(TODAY, ONE, "library/python:3.11", "dev", 1), first.clone()]);
+    world.report(vec![pulled(TODAY, ONE, "library/python:3.11", "ci", 2)]);
+    let page = world.usage(&everything());
+    let counts = Counts { pulls: 8, hits: 3, served_bytes: 80, last_pulled_at: 3, ..Counts::default() };
+    let row = StatisticsRow { counts: Some(counts), ..first };
+    assert_eq!((page.rows.len(), &page.rows[0], page.has_next, page.is_cut), (2, &row, false, false));
+}
+
+#[test]
+fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
+    let mut world = world();
+    world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
+    world.report(one_pull_each(TWO, 0, 3));
+    world.report(one_pull_each(ONE, 2, 4));
+    assert_eq!(
+        world.rows_in(Table::StatisticsByDay) as u64,
+        GROUP_ROWS_MAX + 2 + 2,
+        "with two overflow rows and two row counts"
+    );
+    let common_row = |registry| StatisticsQuery { registry: Some(registry), limit: 1, ..everything() };
+    assert_eq!(world.lines(&common_row(1)), ["784 1 - - 5"], "the pulls without a row of their own");
+    assert_eq!(world.lines(&common_row(2)), ["784 2 - - 3"]);
+    let third = StatisticsQuery { image: Some("a/n3".to_owned()), limit: 1, ..everything() };
+    assert_eq!(world.lines(&third), ["784 1 a/n3 ci 2"], "existing rows are still updated");
+    world.report(vec![pulled(TODAY.after(1), ONE, "a/b", "ci", 1)]);
+    assert_eq!(
+        world.lines(&StatisticsQuery { from: TODAY.after(1).start().0, ..everything() }),
+        ["785 1 a/b ci 1"],
+        "another day"
+    );
+}
+
+#[test]
+fn a_group_with_many_tags_leaves_rows_for_other_groups() {
+    let mut world = world();
+    let other = world.registry("2", "hub");
+    world.report(one_pull_each(ONE, 0, limits::IMAGE_ROWS_MAX));
+    world.report(one_pull_each(other, 0, 1000));
+    let query = StatisticsQuery { registry: Some(other.0), limit: 2000, ..everything() };
+    let found = world.usage(&query).rows;
+    assert_eq!(
+        (found.len(), found.iter().all(|row| !row.repository.is_empty())),
+        (1000, true),
+        "each pull has its own row"
+    );
+    // The number of rows per day is limited for any number of groups.
+    for group in 3..30 {
+        let registry = world.registry(&group.to_string(), "hub");
+        world.report(one_pull_each(registry, 0, GROUP_ROWS_MAX));
+    }
+    let overflow_rows_and_row_counts = 29 + 30;
+    assert!(world.rows_in(Table::StatisticsByDay) as u64 <= limits::IMAGE_ROWS_MAX + overflow_rows_and_row_counts);
+}
+
+#[test]
+fn reports_for_missing_registries_are_ignored_and_future_days_are_limited() {
+    let mut world = world();
+    world.report(vec![pulled(TODAY, RegistryId(9), "a/b", "ci", 1)]);
+    assert_eq!(world.rows_in(Table::StatisticsByDay), 0);
+    world.report(vec![pulled(TODAY.after(9_999), ONE, "a/b", "ci", 1)]);
+    assert_eq!(world.lines(&everything()), ["784 1 a/b ci 1"], "a day in the far future is recorded as today");
+}
+
+/// Three days, two registries.
+fn used_world() -> World {
+    let mut world = world();
+    world.report(vec![
+        pulled(TODAY.before(2), ONE, "library/python:3.11", "ci", 1),
+        pulled(TODAY.before(1), TWO, "library/python:3.11", "dev", 2),
+        pulled(TODAY.before(1), ONE, "library/python:3.11-slim", "ci", 4),
+        pulled(TODAY, ONE, "library/ruby", "ci", 8),
+        pulled(TODAY, ONE, "library/python:3.11", "dev", 16),
+    ]);
+    world
+}
+
+#[test]
+fn rows_start_with_the_newest_day_and_pages_are_consistent() {
+    let world = used_world();
+    let all = [
+        "784 1 library/python:3.11 dev 16",
+        "784 1 library/ruby ci 8",
+        "783 1 library/python:3.11-slim ci 4",
+        "783 2 library/python:3.11 dev 2",
+        "782 1 library/python:3.11 ci 1",
+    ];
+    assert_eq!(world.lines(&everything()), all);
+    for per_page in 1..=6_u64 {
+        let page = |page: u64| {
+            world.usage(&StatisticsQuery { offset: (page - 1) * per_page, limit: per_page, ..everything() })
+        };
+        let pages = (all.len() as u64).div_ceil(per_page);
+        let listed: Vec<_> = (1..=pages).flat_map(|number| page(number).rows).map(|row| line(&row)).collect();
+        assert_eq!(listed, all, "{per_page}");
+        assert!((1..=pages).all(|number| page(number).has_next == (number < pages)), "{per_page}");
+    }
+}
+
+#[test]
+fn a_query_filters_by_day_registry_and_image() {
+    let world = used_world();
+    let days = StatisticsQuery { from: TODAY.before(1).start().0, to: TODAY.start().0, ..everything() };
+    assert_eq!(world.lines(&days), ["783 1 library/python:3.11-slim ci 4", "783 2 library/python:3.11 dev 2"]);
+    let two = StatisticsQuery { registry: Some(2), ..everything() };
+    assert_eq!(world.lines(&two), ["783 2 library/python:3.11 dev 2"]);
+    assert_eq!(world.lines(&StatisticsQuery { registry: Some(9), ..everything() }), [""; 0]);
+    let image = StatisticsQuery { image: Some("python:3.11".to_owned()), from: TODAY.start().0, ..everything() };
+    assert_eq!(world.lines(&image), ["784 1 library/python:3.11 dev 16"]);
+    assert_eq!(world.lines(&StatisticsQuery { from: TODAY.after(1).start().0, to: 0, ..everything() }), [""; 0]);
+}
+
+#[test]
+fn rows_are_added_up_by_image_day_or_account() {
+    let world = used_world();
+    let by_account = StatisticsQuery { by_account: true, ..most_pulled() };
+    assert_eq!(
+        world.lines(&StatisticsQuery { by_registry: true, by_image: true, ..most_pulled() }),
+        [
+            "- 1 library/python:3.11 - 17",
+            "- 1 library/ruby - 8",
+            "- 1 library/python:3.11-slim - 4",
+            "- 2 library/python:3.11 - 2",
+        ]
+    );
+    assert_eq!(world.lines(&by_day()), ["784 - - - 24", "783 - - - 6", "782 - - - 1"]);
+    assert_eq!(world.lines(&by_account), ["- - - dev 18", "- - - ci 13"]);
+    let accounts = StatisticsQuery { image: Some("python:3.11".to_owned()), ..by_account };
+    assert_eq!(world.lines(&accounts), ["- - - dev 18", "- - - ci 1"], "the accounts that pulled the image");
+    let second = StatisticsQuery { offset: 1, limit: 1, ..by_day() };
+    let page = world.usage(&second);
+    assert_eq!((page.rows.iter().map(line).collect::<Vec<_>>(), page.has_next), (vec!["783 - - - 6".to_owned()], true));
+    let counts = world.usage(&by_day()).rows[1].counts();
+    assert_eq!(counts, Counts { pulls: 6, hits: 2, served_bytes: 60, last_pulled_at: 4, ..Counts::default() });
+}
+
+#[test]
+fn rows_are_added_up_over_days() {
+    let mut world = world();
+    world.report(vec![
+        pulled(TODAY, ONE, "library/python:3.11", "ci", 1),
+        pulled(TODAY.before(1), ONE, "library/python:3.11", "ci", 8),
+        pulled(TODAY, ONE, "library/python:3.11", "dev", 2),
+        pulled(TODAY, TWO, "library/python:3.11", "dev", 2),
+        pulled(TODAY, ONE, "library/ruby", "ci", 4),
+    ]);
+    let query = StatisticsQuery { by_registry: true, by_image: true, by_account: true, ..most_pulled() };
+    let ruby = "- 1 library/ruby ci 4";
+    assert_eq!(
+        world.lines(&query),
+        ["- 1 library/python:3.11 ci 9", ruby, "- 1 library/python:3.11 dev 2", "- 2 library/python:3.11 dev 2"]
+    );
+    assert_eq!(world.lines(&StatisticsQuery { image: Some("ruby".to_owned()), ..query.clone() }), [ruby]);
+    let first = world.usage(&StatisticsQuery { limit: 1, ..query });
+    let counts = Counts { pulls: 9, hits: 2, served_bytes: 90, last_pulled_at: 8, ..Counts::default() };
+    assert_eq!((first.rows[0].counts(), first.has_next), (counts, true));
+}
+
+#[test]
+fn a_query_examines_a_limited_number_of_rows() {
+    let mut world = world();
+    for day in 0..11 {
+        let rows = (0..GROUP_ROWS_MAX).map(|number| pulled(TODAY.before(day), ONE, &format!("a/n{number}"), "ci", 1));
+        world.report(rows);
+    }
+    let days = world.usage(&by_day());
+    assert_eq!((days.rows.len(), days.is_cut), (limits::IMAGE_SCAN_MAX / GROUP_ROWS_MAX as usize, true));
+    let first = world.usage(&everything());
+    assert_eq!(
+        (first.rows.len(), first.has_next, first.is_cut),
+        (100, true, false),
+        "a complete page is not marked as cut"
+    );
+}
+
+#[test]
+fn pulls_by_digest_count_for_the_tags_that_the_account_looked_up_at_other_gateways() {
+    for (lookups, by_digest, expected) in [
+        ([3, 0], 3, [0, 3, 0]),
+        ([2, 1], 4, [1, 2, 1]),
+        ([100, 1], 3, [0, 2, 1]),
+        ([100, 100], 4, [0, 2, 2]),
+        ([1, 1], 0, [0, 0, 0]),
+    ] {
+        let mut world = world();
+        let looked_up = |image, account, tag_lookups| StatisticsRow {
+            counts: Some(Counts { tag_lookups, last_pulled_at: 1, ..Counts::default() }),
+            ..pulled(TODAY, ONE, image, account, 0)
+        };
+        world.report([pulled(TODAY, ONE, "app", "ci", by_digest), looked_up("app:1", "dev", 9)]);
+        world.report([looked_up("app:1", "ci", lookups[0]), looked_up("app:2", "ci", lookups[1])]);
+        let pulls: Vec<_> = world.usage(&everything()).rows.iter().map(|row| row.counts().pulls).collect();
+        assert_eq!(pulls, [&expected[..], &[0]].concat(), "{lookups:?} {by_digest}");
+    }
+}

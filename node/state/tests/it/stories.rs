@@ -1,0 +1,140 @@
+//! The space of stories.
+
+use proptest::prelude::*;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::{Query, QueryResponse};
+use roadstead_proto::records::story::search::{FoundStories, StoryQuery};
+use roadstead_proto::records::story::search_terms::SearchTerms;
+use roadstead_proto::records::story::{Cause, STORIES_BYTES_MAX, Story};
+use roadstead_proto::time::Timestamp;
+use roadstead_state::query;
+use roadstead_state::rows::Rows as _;
+use roadstead_state::table::Table;
+
+use crate::world::World;
+
+fn find(world: &World, request_id: &str) -> Option<Story> {
+    let search = StoryQuery { terms: SearchTerms::of(request_id), now: world.now, limit: 1, ..StoryQuery::default() };
+    match query::run(&world.rows, &Query::Stories(search), world.revision).unwrap() {
+        QueryResponse::Stories(mut found) => found.stories.pop(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_last_failures_are_one_recent_story_for_each_tag() {
+    let mut world = World::new();
+    world.now = Timestamp(10_000);
+    let stories = vec![
+        Story { repository: "library/old".parse().ok(), ..Story::sample("too-old", Timestamp(1)) },
+        Story { repository: "library/other".parse().ok(), ..Story::sample("other", Timestamp(2)) },
+        Story::sample("earlier", Timestamp(3)),
+        Story { cause: Cause::Rule, ..Story::sample("last", Timestamp(4)) },
+        Story { has_failed: false, ..Story::sample("served", Timestamp(5)) },
+    ];
+    world.propose(Command::RecordStories(stories)).unwrap();
+    let search =
+        StoryQuery { last_failures_since: Some(Timestamp(2)), now: world.now, limit: 10, ..StoryQuery::default() };
+    let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
+    let QueryResponse::Stories(found) = response else { panic!("{response:?}") };
+    assert_eq!(found.stories.iter().map(|story| story.request_id.as_str()).collect::<Vec<_>>(), ["last", "other"]);
+}
+
+#[test]
+fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
+    let mut world = World::new();
+    world.now = Timestamp(10_000);
+    let sample = |id: &str| Story::sample(id, Timestamp(0));
+    let others = vec![
+        Story { group: Some(GroupId(2)), ..sample("of-another-group") },
+        Story { cause: Cause::Rule, ..sample("of-another-cause") },
+        Story { has_failed: false, ..sample("served") },
+    ];
+    let flood = |number: u64| Story { at: Timestamp(number), summary: "x".repeat(4000), ..sample(&number.to_string()) };
+    let flood: Vec<_> = (0..4000).map(flood).collect();
+    world.propose(Command::RecordStories(others.clone())).unwrap();
+    flood.chunks(50).for_each(|batch| drop(world.propose(Command::RecordStories(batch.to_vec())).unwrap()));
+
+    let rows = world.rows.scan(Table::Stories, &[], None, usize::MAX).unwrap();
+    let bytes = rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+    assert!((STORIES_BYTES_MAX - 5000..=STORIES_BYTES_MAX).contains(&bytes), "{bytes}");
+    assert!(others.iter().all(|story| find(&world, &story.request_id).is_some()));
+    assert_eq!((find(&world, "0").is_some(), find(&world, "3999").is_some()), (false, true));
+}
+
+#[test]
+fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_one() {
+    let mut world = World::new();
+    world.now = Timestamp(10_000);
+    let story = |number: u64| Story {
+        account: if number < 1500 { "token:ci" } else { ["", "anonymous"][number as usize % 2] }.to_owned(),
+        reference: number.to_string().parse().ok().map(Reference::Tag),
+        summary: "x".repeat(4000),
+        ..Story::sample(&format!("id-{number}"), Timestamp(number))
+    };
+    let stories: Vec<_> = (0..4000).map(story).collect();
+    stories.chunks(50).for_each(|batch| drop(world.propose(Command::RecordStories(batch.to_vec())).unwrap()));
+
+    assert!(find(&world, "(request id-0)").is_some());
+    for (text, last_failures_since) in [("", None), ("alpine", None), ("", Some(Timestamp(0)))] {
+        let search = StoryQuery {
+            terms: SearchTerms::of(text),
+            last_failures_since,
+            now: world.now,
+            limit: 1,
+            ..StoryQuery::default()
+        };
+        let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
+        let QueryResponse::Stories(found) = response else { panic!("{response:?}") };
+        assert_eq!(found.stories[0].request_id, "id-1499");
+    }
+}
+
+#[test]
+fn a_story_from_the_future_gets_the_time_of_the_metadata() {
+    let mut world = World::new();
+    world.propose(Command::RecordStories(vec![Story::sample("a", Timestamp(u64::MAX))])).unwrap();
+    assert!(find(&world, "a").unwrap().at <= world.now);
+}
+
+const HALF_HOUR_MS: u64 = 1_800_000;
+
+fn any_story() -> impl Strategy<Value = Story> {
+    let repository = prop::sample::select(&["library/alpine", "library/node", "team/app"][..]);
+    let cause = prop::sample::select(&[Cause::Rule, Cause::NotFound][..]);
+    let account = prop::sample::select(&["token:ci", "anonymous", ""][..]);
+    (0..10_u64, 1..3_u64, repository, cause, any::<bool>(), account).prop_map(
+        |(age, group, repository, cause, has_failed, account)| Story {
+            account: account.to_owned(),
+            group: Some(GroupId(group)),
+            repository: repository.parse().ok(),
+            cause,
+            has_failed,
+            ..Story::sample("", Timestamp(age * HALF_HOUR_MS))
+        },
+    )
+}
+
+proptest! {
+    #[test]
+    fn a_search_finds_the_same_as_reading_all_stories(
+        stories in prop::collection::vec(any_story(), 0..30),
+        text in prop::sample::select(&["", "502 Bad Gateway", "alpine", "team/app:3", "(request id-2)"][..]),
+        limit in 1..6_usize,
+    ) {
+        let mut world = World::new();
+        world.now = Timestamp(10 * HALF_HOUR_MS);
+        let numbered = |(story, number): (Story, u64)| {
+            Story { at: Timestamp(story.at.0 + number), request_id: format!("id-{number}"), ..story }
+        };
+        let stories: Vec<Story> = stories.into_iter().zip(0..).map(numbered).collect();
+        world.propose(Command::RecordStories(stories.clone())).unwrap();
+        let search = StoryQuery { terms: SearchTerms::of(text), now: world.now, limit, ..StoryQuery::default() };
+        let mut expected = FoundStories::default();
+        expected.search(&search, stories);
+        let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
+        prop_assert_eq!(response, QueryResponse::Stories(expected));
+    }
+}

@@ -1,0 +1,268 @@
+//! The daily sweep.
+
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::{Absence, ContentKind, EntryRef, Route, TagEntry, TagKey, Touch};
+use roadstead_proto::cache::lease::AccessByHead;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::token::{Role, TokenHash};
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::image::name::Tag;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::{Command, CreateToken, PutToken};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::{Query, QueryResponse};
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::records::story::Story;
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record as _;
+use roadstead_state::rows::RowsMut as _;
+use roadstead_state::table::{self, Table};
+use roadstead_state::{query, read};
+
+use crate::statistics_by_image::pulled;
+use crate::world::{World, by_digest, tag};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+impl World {
+    /// A registry with these upstreams.
+    fn with_upstreams<const N: usize>(hosts: [&str; N]) -> (Self, RegistryId, [UpstreamId; N]) {
+        let mut world = Self::new();
+        let registry = world.registry("default", "hub");
+        let upstreams = hosts.map(|host| world.upstream(registry, host));
+        (world, registry, upstreams)
+    }
+
+    pub(crate) fn sweep_after_days(&mut self, days: u32) {
+        self.now = self.now.after(DAY * days);
+        while matches!(
+            self.propose(Command::DropInvalidated),
+            Ok(Outcome::InvalidatedDropped { is_complete: false, .. })
+        ) {}
+        while matches!(self.propose(Command::Sweep(self.now)), Ok(Outcome::Swept { is_complete: false, .. })) {}
+    }
+
+    /// Pulls the tag `app:<name>` through a registry, whose higher upstreams do not have it.
+    fn pull_through(
+        &mut self,
+        registry: RegistryId,
+        higher: &[UpstreamId],
+        upstream: UpstreamId,
+        name: &str,
+    ) -> TagKey {
+        let entry = tag(upstream, "app", name);
+        self.pull_manifest(&entry, name.as_bytes(), ContentKind::Manifest, &[b"a layer that is not pulled"]);
+        let key = TagKey { registry, repository: entry.repository.clone(), tag: name.parse().unwrap() };
+        let not_here = higher.iter().map(|&upstream| Absence { upstream, asked_at: self.now, times: 1 }).collect();
+        self.propose(Command::RecordRoute(key.clone(), Route { upstream, not_here, routing: self.revision })).unwrap();
+        self.count_download(entry);
+        key
+    }
+
+    fn count_download(&mut self, entry: EntryRef) {
+        let touch = Touch { entry, group: GroupId(1), downloads: 1, downloaded_at: self.now };
+        self.propose(Command::RecordUsage { region: self.region(), touches: vec![touch] }).unwrap();
+    }
+}
+
+#[test]
+fn a_deleted_registry_leaves_no_row_of_its_images() {
+    let (mut world, registry, [upstream]) = World::with_upstreams(["hub"]);
+    for name in ["invalidated", "deleted"] {
+        world.pull_through(registry, &[], upstream, name);
+    }
+    world.propose(Command::PurgeEntry(tag(upstream, "app", "deleted"))).unwrap();
+    world.propose(Command::PurgeUpstream(upstream)).unwrap();
+    world.sweep_after_days(0);
+    world.pull_through(registry, &[], upstream, "current");
+    world.count_download(by_digest(upstream, "app", b"its download failed"));
+    world.propose(Command::DeleteRegistry(registry)).unwrap();
+    world.sweep_after_days(8);
+
+    let used: Vec<_> = Table::ALL.into_iter().filter(|table| world.rows_in(*table) > 0).map(Table::name).collect();
+    // A gateway deletes the retired objects.
+    let others = ["counters", "groups", "sessions", "retired objects", "store usage", "sweep"];
+    assert_eq!(used, others);
+}
+
+#[test]
+fn nothing_of_a_cached_image_is_removed_however_old_it_is() {
+    let (mut world, registry, [higher, upstream]) = World::with_upstreams(["private", "hub"]);
+    world.pull_through(registry, &[higher], upstream, "1");
+    world.sweep_after_days(0);
+    let before = Table::ALL.map(|table| world.rows_in(table));
+    world.sweep_after_days(1000);
+    assert_eq!(Table::ALL.map(|table| world.rows_in(table)), before);
+}
+
+#[test]
+fn a_tag_without_its_image_stays_longer_if_it_reserves_a_name() {
+    let (mut world, registry, [private, purged, last]) = World::with_upstreams(["private", "purged", "last"]);
+    for (upstream, name) in [(private, "a"), (purged, "b"), (last, "c")] {
+        world.pull_through(registry, &[], upstream, name);
+        world.propose(Command::PurgeEntry(by_digest(upstream, "app", name.as_bytes()))).unwrap();
+    }
+    world.propose(Command::PurgeUpstream(purged)).unwrap();
+    for (days, tags) in [(29, 3), (2, 2), (368, 2), (2, 1), (1000, 1)] {
+        world.sweep_after_days(days);
+        assert_eq!([Table::Tags, Table::Routes, Table::Usage].map(|table| world.rows_in(table)), [tags; 3], "{days}");
+    }
+    assert_eq!(world.paths(private, None).len(), 1);
+}
+
+#[test]
+fn a_purge_keeps_its_effects_without_its_row() {
+    let (mut world, registry, [higher, upstream]) = World::with_upstreams(["private", "hub"]);
+    let key = world.pull_through(registry, &[higher], upstream, "1");
+    let began = world.revision;
+    let entry = by_digest(upstream, "other", b"1");
+    world.propose(Command::PurgeEntry(entry.clone())).unwrap();
+    world.propose(Command::PurgeEntry(tag(higher, "app", "1"))).unwrap();
+    world.sweep_after_days(8);
+    assert_eq!(world.rows_in(Table::Purges), 0);
+    assert_eq!(read::tag(&world.rows, &key).unwrap().route.unwrap().not_here, []);
+
+    let upstream_epoch = world.upstream_row(upstream).epoch;
+    let region = world.region();
+    let access_since = |began: Revision| {
+        let entry = entry.clone();
+        let region = region.clone();
+        let media_type = MediaType::octet_stream();
+        let kind = ContentKind::Manifest;
+        Command::RecordAccess(AccessByHead {
+            entry,
+            upstream_epoch,
+            began,
+            region,
+            media_type,
+            kind,
+            group: GroupId(1),
+        })
+    };
+    assert_eq!(world.propose(access_since(began)), Err(Refusal::EpochChanged));
+    assert_eq!(world.propose(access_since(world.revision)), Ok(Outcome::Done));
+}
+
+#[test]
+fn all_old_usage_statistics_are_removed_without_further_pulls() {
+    let (mut world, registry, _) = World::with_upstreams(["hub"]);
+    for pulls in [2500, 7] {
+        let day = Day::of(world.now);
+        world.report((0..pulls).map(|account| pulled(day, registry, "app", &account.to_string(), 1)));
+        world.sweep_after_days(1);
+    }
+    world.sweep_after_days(limits::STATISTICS_KEPT_DAYS - 1);
+    assert_eq!(world.rows_in(Table::StatisticsByDay), 7 + 2, "the last day, and its two row counts");
+}
+
+#[test]
+fn sign_outs_take_few_rows_and_hold_until_their_sessions_expire() {
+    let (mut world, ..) = World::with_upstreams([]);
+    let began = world.now.0;
+    let session = |owner: &str, number: u64| (owner.to_owned(), Timestamp(began + number));
+    for (owner, ends_at) in (3..1000).map(|number| session("eve", number)).chain([session("ada", 2)]) {
+        assert_eq!(world.apply(Command::SignOut { owner, ends_at }).changes, [], "no gateway loads the configuration");
+    }
+    let is_signed_out = |(owner, ends_at)| {
+        let response = query::run(&world.rows, &Query::IsSignedOut { owner, ends_at }, world.revision);
+        response.unwrap() == QueryResponse::IsSignedOut(true)
+    };
+    assert!(is_signed_out(session("ada", 2)) && (3..1000).all(|number| is_signed_out(session("eve", number))));
+    assert!(!is_signed_out(session("ada", 1)) && !is_signed_out(session("eve", 1000)));
+    assert_eq!(world.rows_in(Table::SignOuts), 33);
+    world.sweep_after_days(2);
+    assert_eq!(world.rows_in(Table::SignOuts), 0);
+}
+
+#[test]
+fn a_story_is_removed_after_a_week() {
+    let (mut world, ..) = World::with_upstreams([]);
+    world.propose(Command::RecordStories(vec![Story::sample("a", world.now)])).unwrap();
+    for (days, rows) in [(7, 1), (1, 0)] {
+        world.sweep_after_days(days);
+        assert_eq!([Table::Stories, Table::StorySpace].map(|table| world.rows_in(table)), [rows; 2]);
+    }
+}
+
+#[test]
+fn a_token_is_removed_a_week_after_it_has_expired() {
+    let (mut world, ..) = World::with_upstreams([]);
+    for (name, expires_at) in [("expiring", Some(world.now.after(DAY))), ("lasting", None)] {
+        let hash = TokenHash::of(name);
+        let group = GroupId(1);
+        let token = CreateToken { name: name.parse().unwrap(), hash, group, role: Role::Reader, expires_at };
+        world.propose(Command::CreateToken(token)).unwrap();
+    }
+    for (days, tokens) in [(7, 2), (2, 1), (1000, 1)] {
+        world.sweep_after_days(days);
+        assert_eq!(world.configuration().tokens.len(), tokens, "{days}");
+    }
+}
+
+#[test]
+fn the_documentation_says_for_each_table_what_removes_its_rows() {
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operators/retention.md")).unwrap();
+    for table in Table::ALL {
+        assert!(page.contains(&format!("`{}`", table.name())), "{}", table.name());
+    }
+}
+
+#[test]
+fn the_routes_of_a_deleted_registry_go_on_the_same_day() {
+    let (mut world, registry, [upstream]) = World::with_upstreams(["hub"]);
+    let deleted = world.registry("default", "deleted");
+    world.link(deleted, upstream);
+    for registry in [registry, deleted] {
+        world.pull_through(registry, &[], upstream, "1");
+    }
+    world.sweep_after_days(0);
+    world.propose(Command::DeleteRegistry(deleted)).unwrap();
+    world.sweep_after_days(0);
+    assert_eq!(world.rows_in(Table::Routes), 1);
+}
+
+#[test]
+fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
+    let (mut world, registry, [private, _]) = World::with_upstreams(["private", "hub"]);
+    world.pull_through(registry, &[], private, "1");
+    world.propose(Command::PurgeUpstream(private)).unwrap();
+    let hash = TokenHash::of("rst_ci");
+    let expires_at = Some(world.now.after(DAY));
+    let token = PutToken { name: "ci".into(), hash, group: GroupId(1), role: Role::Reader, expires_at };
+    world.propose(Command::PutToken(token)).unwrap();
+    let pull = |at| Command::RecordStatistics(vec![pulled(Day::of(at), registry, "app", "ci", 1)]);
+    world.propose(pull(world.now)).unwrap();
+    world.sweep_after_days(0);
+
+    let confirmed = world.now;
+    world.now = confirmed.after(1000 * DAY);
+    world.propose(pull(world.now)).unwrap();
+    world.propose(Command::Sweep(confirmed)).unwrap();
+    let rows = |world: &World| [Table::Tokens, Table::Tags, Table::StatisticsByDay].map(|table| world.rows_in(table));
+    // Each day has one row of statistics, and two row counts.
+    assert_eq!(rows(&world), [1, 1, 6]);
+    world.sweep_after_days(0);
+    assert_eq!(rows(&world), [0, 0, 3], "the time was right after all");
+}
+
+#[test]
+fn the_answer_that_an_image_has_no_signature_stays_as_long_as_the_image() {
+    let (mut world, _, [upstream]) = World::with_upstreams(["a"]);
+    let image = tag(upstream, "app", "1");
+    world.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[]);
+    let signature = Tag::referrers(&Digest::sha256(b"manifest")).unwrap();
+    let key = table::tag_key(upstream, &image.repository, &signature);
+    let missing = TagEntry::missing(world.upstream_row(upstream).epoch);
+    world.rows.put(Table::MissingSignatures, &key, &missing.encode()).unwrap();
+    let read = |world: &World| read::tag_entry(&world.rows, upstream, &image.repository, &signature).unwrap();
+    world.sweep_after_days(500);
+    assert_eq!(read(&world), Some(missing));
+    world.propose(Command::PurgeEntry(image.clone())).unwrap();
+    world.sweep_after_days(1);
+    assert_eq!(read(&world), None);
+}

@@ -1,0 +1,4 @@
+//! The conformance suites, run against a node.
+
+mod log;
+mod metadata;

@@ -1,0 +1,327 @@
+//! The table of all endpoints. The router, the checks of roles, the OpenAPI document and the client are derived from it.
+//!
+//! An endpoint becomes a request once it has its ID and its fields:
+//!
+//! ```text
+//! client.call(v1::WHOAMI)
+//! client.call(v1::UPDATE_UPSTREAM.id(7).fields(&changes))
+//! ```
+
+pub mod v1;
+pub mod v4;
+
+use std::fmt::Display;
+use std::marker::PhantomData;
+
+use http::{Method, StatusCode};
+use roadstead_proto::configuration::token::Role;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::GroupName;
+use crate::schema::{UnknownKeys, schema_of};
+
+/// The media type of answers with one JSON object per line.
+pub const JSON_LINES: &str = "application/x-ndjson";
+
+/// Longest ID of a cache entry: the longest repository name and digest and the number of the upstream, in base64.
+const ENTRY_ID_MAX: usize = 1024;
+
+/// An endpoint, with the types of the ID in its path, of the fields of its request, and of its response. `()` means that it has
+/// none, or that they have been given.
+#[derive(Debug)]
+#[must_use]
+pub struct Endpoint<Id, Fields, Response> {
+    pub operation: Operation,
+    pub arguments: Arguments,
+    types: PhantomData<fn(Id, Fields) -> Response>,
+}
+
+/// An endpoint that has its ID and its fields, and can be sent.
+pub type Request<Response> = Endpoint<(), (), Response>;
+
+/// A response with one JSON object on each line, which reports the progress of long work.
+#[derive(Debug)]
+pub struct Lines<T>(PhantomData<T>);
+
+impl<T: JsonSchema> JsonSchema for Lines<T> {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        T::schema_name()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        generator.subschema_for::<T>()
+    }
+}
+
+/// The values that a request gives to the parameters of its endpoint.
+#[derive(Debug, Clone)]
+pub struct Arguments {
+    /// Empty if the path has none.
+    pub id: String,
+    /// Sent in the query of a GET request, and in the body of any other.
+    pub fields: Vec<(String, Value)>,
+}
+
+/// The description of an endpoint, without its types.
+#[derive(Debug, Clone)]
+pub struct Operation {
+    /// Its name in the contract, such as `R1`.
+    pub id: &'static str,
+    pub method: Method,
+    /// With `{id}` for a group or an object; `{*id}` matches slashes too.
+    pub path: &'static str,
+    pub summary: &'static str,
+    /// The role that a caller needs in the group of the object.
+    pub role: Role,
+    /// Returns the schema of the parameters, which are in the query of a GET request and in the body of any other.
+    pub request: Option<fn() -> Value>,
+    /// Parameters that are required although their type does not say so.
+    pub required: &'static [&'static str],
+    pub paginated: bool,
+    /// The status of a successful answer.
+    pub success: StatusCode,
+    /// The schema of a successful answer, unless its status is 204.
+    pub answer: fn(&mut SchemaGenerator) -> Schema,
+    /// Whether a parameter outside the path can name an object that does not exist.
+    pub names_object: bool,
+    /// The media types of a successful answer.
+    pub media_types: &'static [&'static str],
+}
+
+#[derive(Debug, Clone)]
+pub struct Parameter {
+    pub name: String,
+    pub location: ParameterLocation,
+    pub required: bool,
+    /// With the description.
+    pub schema: Value,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ParameterLocation {
+    Path,
+    Query,
+    /// In the body, or in the query if the body does not have it.
+    Body,
+}
+
+/// The requested page of a list.
+#[derive(Debug, Clone, Copy, JsonSchema)]
+pub struct PageFields {
+    /// Page number, from 1.
+    pub page: Option<i64>,
+    /// Entries per page, at most 100. Default: 20.
+    pub per_page: Option<i64>,
+}
+
+impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response> {
+    const fn new(id: &'static str, method: Method, path: &'static str, summary: &'static str) -> Self {
+        let operation = Operation {
+            id,
+            method,
+            path,
+            summary,
+            role: Role::Reader,
+            // Only `()` has no size.
+            request: if size_of::<Fields>() == 0 { None } else { Some(schema_of::<Fields>) },
+            required: &[],
+            paginated: false,
+            success: StatusCode::OK,
+            answer: SchemaGenerator::subschema_for::<Response>,
+            names_object: false,
+            media_types: &["application/json"],
+        };
+        Self { operation, arguments: Arguments { id: String::new(), fields: Vec::new() }, types: PhantomData }
+    }
+
+    /// An endpoint that reads, for readers.
+    const fn get(id: &'static str, path: &'static str, summary: &'static str) -> Self {
+        Self::new(id, Method::GET, path, summary)
+    }
+
+    /// An endpoint that creates an object or starts an action, for maintainers.
+    const fn post(id: &'static str, path: &'static str, summary: &'static str) -> Self {
+        Self::new(id, Method::POST, path, summary).role(Role::Maintainer).success(StatusCode::CREATED)
+    }
+
+    /// An endpoint that changes an object, for maintainers. Requires at least one parameter.
+    const fn patch(id: &'static str, path: &'static str, summary: &'static str) -> Self {
+        Self::new(id, Method::PATCH, path, summary).role(Role::Maintainer)
+    }
+
+    /// An endpoint that replaces an object, for maintainers.
+    const fn put(id: &'static str, path: &'static str, summary: &'static str) -> Self {
+        Self::new(id, Method::PUT, path, summary).role(Role::Maintainer)
+    }
+
+    /// An endpoint that deletes an object, for maintainers.
+    const fn delete(id: &'static str, path: &'static str, summary: &'static str) -> Self {
+        Self::new(id, Method::DELETE, path, summary).role(Role::Maintainer).success(StatusCode::NO_CONTENT)
+    }
+
+    /// Sets the required role.
+    const fn role(mut self, role: Role) -> Self {
+        self.operation.role = role;
+        self
+    }
+
+    /// Sets the status of a successful response.
+    const fn success(mut self, success: StatusCode) -> Self {
+        self.operation.success = success;
+        self
+    }
+
+    /// Requires parameters that are optional in their type.
+    const fn requires(mut self, required: &'static [&'static str]) -> Self {
+        self.operation.required = required;
+        self
+    }
+
+    /// Responds with [`Lines`] while the work runs.
+    const fn json_lines(mut self) -> Self {
+        self.operation.success = StatusCode::OK;
+        self.operation.media_types = &[JSON_LINES];
+        self
+    }
+
+    /// Responds with CSV on request.
+    const fn also_csv(mut self) -> Self {
+        self.operation.media_types = &["application/json", "text/csv"];
+        self
+    }
+
+    /// Declares that the response can be 404 although the path names no object.
+    const fn may_be_missing(mut self) -> Self {
+        self.operation.names_object = true;
+        self
+    }
+
+    /// Responds in pages, and adds the parameters `page` and `per_page`.
+    const fn paginated(mut self) -> Self {
+        self.operation.paginated = true;
+        self
+    }
+}
+
+impl<Id, Fields, Response> Endpoint<Id, Fields, Response> {
+    /// Sets the ID in the path.
+    pub fn id(mut self, id: Id) -> Endpoint<(), Fields, Response>
+    where
+        Id: Display,
+    {
+        self.arguments.id = id.to_string();
+        self.retyped()
+    }
+
+    /// Sets the fields. Those that are `None` are not sent.
+    pub fn fields(self, fields: &Fields) -> Endpoint<Id, (), Response>
+    where
+        Fields: Serialize,
+    {
+        self.unchecked_fields(json!(fields))
+    }
+
+    /// Sets the fields from a JSON object, which only the server checks. For text that a user has typed, and the values of Terraform.
+    pub fn unchecked_fields(mut self, fields: Value) -> Endpoint<Id, (), Response> {
+        if let Value::Object(fields) = fields {
+            self.arguments.fields.extend(fields.into_iter().filter(|(_, value)| !value.is_null()));
+        }
+        self.retyped()
+    }
+
+    /// Leaves all filters of a list out.
+    pub fn unfiltered(self) -> Endpoint<Id, (), Response>
+    where
+        Fields: Default,
+    {
+        self.retyped()
+    }
+
+    /// Selects one page of a list. The first page has the number 1.
+    pub fn page(mut self, number: usize, per_page: usize) -> Self {
+        self.arguments.fields.extend([("page".to_owned(), number.into()), ("per_page".to_owned(), per_page.into())]);
+        self
+    }
+
+    /// Reads the response as another type, such as [`Value`].
+    pub fn read_as<T>(self) -> Endpoint<Id, Fields, T> {
+        self.retyped()
+    }
+
+    fn retyped<I, F, R>(self) -> Endpoint<I, F, R> {
+        Endpoint { operation: self.operation, arguments: self.arguments, types: PhantomData }
+    }
+}
+
+// The derived one would require the three types to be `Clone`.
+impl<Id, Fields, Response> Clone for Endpoint<Id, Fields, Response> {
+    fn clone(&self) -> Self {
+        Self { operation: self.operation.clone(), arguments: self.arguments.clone(), types: PhantomData }
+    }
+}
+
+impl Operation {
+    /// Whether it has parameters in the body.
+    pub fn takes_body(&self) -> bool {
+        self.request.is_some() && self.method != Method::GET
+    }
+
+    /// Whether the response can be 404: an object does not exist, or belongs to another group.
+    pub fn may_be_missing(&self) -> bool {
+        self.names_object || self.path.contains('{')
+    }
+
+    /// `/api/v4` ignores unknown parameters, as its contract requires.
+    pub fn unknown_parameters(&self) -> UnknownKeys {
+        if self.path.starts_with("/api/v4/") { UnknownKeys::Ignore } else { UnknownKeys::Reject }
+    }
+
+    /// The parameters in the path, the query and the body.
+    pub fn parameters(&self) -> Vec<Parameter> {
+        let location = if self.takes_body() { ParameterLocation::Body } else { ParameterLocation::Query };
+        let mut parameters: Vec<Parameter> = self.path_parameter().into_iter().collect();
+        if let Some(request) = self.request {
+            parameters.extend(properties(&request(), location, self.required));
+        }
+        if self.paginated {
+            parameters.extend(properties(&schema_of::<PageFields>(), ParameterLocation::Query, &[]));
+        }
+        parameters
+    }
+
+    fn path_parameter(&self) -> Option<Parameter> {
+        let schema = if self.path.contains("/groups/{id}") {
+            let mut schema = schema_of::<GroupName>();
+            schema["description"] = "The group: its ID, or its path with `/` encoded as `%2F`.".into();
+            schema
+        } else if self.path.contains("{*id}") {
+            json!({ "type": "string", "maxLength": ENTRY_ID_MAX, "description": "The `id` of the entry in the list." })
+        } else if self.path.contains("{id}") {
+            // The first start creates objects with the number 1, so that a sample call finds one.
+            json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX, "examples": [1], "description": "The ID." })
+        } else {
+            return None;
+        };
+        Some(Parameter { name: "id".to_owned(), location: ParameterLocation::Path, required: true, schema })
+    }
+}
+
+/// The properties of a request type as parameters.
+fn properties(schema: &Value, location: ParameterLocation, required: &[&str]) -> Vec<Parameter> {
+    let of_type = schema["required"].as_array().map_or(&[][..], Vec::as_slice);
+    let is_required = |name: &str| required.contains(&name) || of_type.iter().any(|other| other == name);
+    let properties = schema["properties"].as_object().into_iter().flatten();
+    let parameter = |(name, schema): (&String, &Value)| Parameter {
+        name: name.clone(),
+        location,
+        required: is_required(name),
+        schema: schema.clone(),
+    };
+    properties.map(parameter).collect()
+}

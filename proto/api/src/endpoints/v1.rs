@@ -1,0 +1,214 @@
+//! `/api/v1`: Roadstead's own API, for everything that `/api/v4` does not cover.
+
+use http::StatusCode;
+use roadstead_proto::configuration::token::Role;
+
+use super::{Endpoint, Lines};
+use crate::{
+    Activity, Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleFields, Cluster, Expiry, Explanation,
+    ExplanationQuery, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
+    Group, GroupFields, GroupName, GroupQuery, IdentityProvider, IdentityProviderFields, ImageDetails,
+    ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled,
+    PulledQuery, PurgedImage, Record, Refusals, Resealed, Rule, RuleList, RuleTrial, RuleTrialQuery, Savings,
+    SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Token,
+    TokenSpec, Traffic, TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, Unused, UnusedQuery, UpstreamOrder,
+    UpstreamSpec, Usage, UsageQuery, WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
+};
+
+// Groups, and the caller.
+
+pub const LIST_GROUPS: Endpoint<(), (), Vec<Group>> = Endpoint::get(
+    "G1",
+    "/api/v1/groups",
+    "List the caller's group and those that share upstreams with it, or all for an admin",
+)
+.paginated();
+pub const CREATE_GROUP: Endpoint<(), GroupFields, Group> =
+    Endpoint::post("G2", "/api/v1/groups", "Create a group").role(Role::Admin);
+pub const SHOW_GROUP: Endpoint<GroupName, (), Group> = Endpoint::get("G3", "/api/v1/groups/{id}", "Show a group");
+pub const DELETE_GROUP: Endpoint<GroupName, (), ()> =
+    Endpoint::delete("G4", "/api/v1/groups/{id}", "Delete an empty group and its cleanup policy").role(Role::Admin);
+pub const WHOAMI: Endpoint<(), (), Caller> = Endpoint::get("W1", "/api/v1/whoami", "Show the caller and its role");
+
+// Virtual registries.
+
+pub const LIST_REGISTRIES: Endpoint<(), GroupQuery, Vec<FullRegistry>> =
+    Endpoint::get("VR1", "/api/v1/registries", "List virtual registries").may_be_missing().paginated();
+pub const SHOW_REGISTRY: Endpoint<u64, (), FullRegistry> =
+    Endpoint::get("VR2", "/api/v1/registries/{id}", "Show all settings of a virtual registry");
+pub const UPDATE_REGISTRY: Endpoint<u64, FullRegistryFields, FullRegistry> =
+    Endpoint::patch("VR3", "/api/v1/registries/{id}", "Change the settings that `/api/v4` does not have");
+pub const REPLACE_REGISTRY_UPSTREAMS: Endpoint<u64, UpstreamOrder, FullRegistry> = Endpoint::put(
+    "VR4",
+    "/api/v1/registries/{id}/upstreams",
+    "Replace the upstreams of a virtual registry in one step",
+);
+
+// Upstreams and their rules.
+
+pub const LIST_UPSTREAMS: Endpoint<(), GroupQuery, Vec<FullUpstream>> =
+    Endpoint::get("VU1", "/api/v1/upstreams", "List the upstreams that a group owns or uses")
+        .may_be_missing()
+        .paginated();
+pub const SHOW_UPSTREAM: Endpoint<u64, (), FullUpstream> =
+    Endpoint::get("VU2", "/api/v1/upstreams/{id}", "Show all settings of an upstream");
+pub const UPDATE_UPSTREAM: Endpoint<u64, UpstreamSpec, FullUpstream> =
+    Endpoint::patch("VU3", "/api/v1/upstreams/{id}", "Change an upstream with all its settings and rules in one step");
+pub const CREATE_UPSTREAM: Endpoint<u64, UpstreamSpec, FullUpstream> = Endpoint::post(
+    "VU4",
+    "/api/v1/registries/{id}/upstreams",
+    "Create an upstream with all its settings and rules in one step",
+)
+.requires(&["url", "name"]);
+pub const CREATE_LINK: Endpoint<(), SharedLinkFields, Link> = Endpoint::post(
+    "VU5",
+    "/api/v1/registry_upstreams",
+    "Add an upstream, also of another group, to a virtual registry",
+)
+.may_be_missing();
+pub const CREATE_UNLINKED_UPSTREAM: Endpoint<(), UnlinkedUpstreamFields, FullUpstream> =
+    Endpoint::post("VU6", "/api/v1/upstreams", "Create an upstream that no virtual registry uses yet")
+        .requires(&["url", "name"])
+        .may_be_missing();
+pub const LIST_RULES: Endpoint<u64, (), Vec<Rule>> =
+    Endpoint::get("RU1", "/api/v1/upstreams/{id}/rules", "List the rules of an upstream");
+pub const REPLACE_RULES: Endpoint<u64, RuleList, Vec<Rule>> =
+    Endpoint::put("RU2", "/api/v1/upstreams/{id}/rules", "Replace the rules of an upstream");
+pub const TRY_RULE: Endpoint<u64, RuleTrialQuery, RuleTrial> =
+    Endpoint::get("RU3", "/api/v1/upstreams/{id}/rules/trial", "Show what a rule would have refused");
+
+// Tokens and keys.
+
+pub const LIST_TOKENS: Endpoint<(), GroupQuery, Vec<Token>> =
+    Endpoint::get("T1", "/api/v1/tokens", "List tokens").role(Role::Admin).may_be_missing().paginated();
+pub const CREATE_TOKEN: Endpoint<(), TokenSpec, NewToken> =
+    Endpoint::post("T2", "/api/v1/tokens", "Create a token; its value is shown only once")
+        .role(Role::Admin)
+        .may_be_missing();
+pub const SHOW_TOKEN: Endpoint<u64, (), Token> =
+    Endpoint::get("T6", "/api/v1/tokens/{id}", "Show a token").role(Role::Admin);
+pub const REVOKE_TOKEN: Endpoint<u64, (), ()> =
+    Endpoint::delete("T3", "/api/v1/tokens/{id}", "Revoke a token").role(Role::Admin);
+pub const CREATE_LOGIN_TOKEN: Endpoint<(), (), LoginToken> =
+    Endpoint::post("T4", "/api/v1/login_tokens", "Create a short-lived token for the caller's pulls")
+        .role(Role::Reader);
+pub const ROTATE_ADMIN_TOKEN: Endpoint<(), (), NewToken> =
+    Endpoint::post("T5", "/api/v1/admin_token", "Replace the admin token; the new value is shown only once")
+        .role(Role::Admin);
+pub const LIST_EXPIRIES: Endpoint<(), (), Vec<Expiry>> =
+    Endpoint::get("E1", "/api/v1/expiries", "List certificates and tokens that expire, the earliest first").paginated();
+pub const LIST_SIGNING_KEYS: Endpoint<(), (), Vec<SigningKey>> =
+    Endpoint::get("K1", "/api/v1/signing_keys", "List the keys that sign Roadstead's own short-lived tokens")
+        .role(Role::Admin);
+pub const CREATE_SIGNING_KEY: Endpoint<(), (), SigningKey> =
+    Endpoint::post("K2", "/api/v1/signing_keys", "Add a key, and sign with it from now").role(Role::Admin);
+pub const RETIRE_SIGNING_KEY: Endpoint<u64, (), ()> = Endpoint::delete(
+    "K3",
+    "/api/v1/signing_keys/{id}",
+    "Retire a key; if it was the last active one, a new one replaces it",
+)
+.role(Role::Admin);
+pub const SHOW_SECRETS: Endpoint<(), (), Secrets> =
+    Endpoint::get("S1", "/api/v1/secrets", "Show which keys encrypt the stored secrets").role(Role::Admin);
+pub const RESEAL_SECRETS: Endpoint<(), (), Resealed> =
+    Endpoint::post("S2", "/api/v1/secrets/reseal", "Encrypt all stored secrets with the current key")
+        .role(Role::Admin)
+        .success(StatusCode::OK);
+
+// The sign-in of CI jobs.
+
+pub const LIST_IDENTITY_PROVIDERS: Endpoint<(), (), Vec<IdentityProvider>> =
+    Endpoint::get("I1-list", "/api/v1/identity_providers", "List the identity providers").role(Role::Admin);
+pub const CREATE_IDENTITY_PROVIDER: Endpoint<(), IdentityProviderFields, IdentityProvider> =
+    Endpoint::post("I1-create", "/api/v1/identity_providers", "Create an identity provider").role(Role::Admin);
+pub const SHOW_IDENTITY_PROVIDER: Endpoint<u64, (), IdentityProvider> =
+    Endpoint::get("I1-show", "/api/v1/identity_providers/{id}", "Show an identity provider").role(Role::Admin);
+pub const REPLACE_IDENTITY_PROVIDER: Endpoint<u64, IdentityProviderFields, IdentityProvider> =
+    Endpoint::put("I1-replace", "/api/v1/identity_providers/{id}", "Replace an identity provider").role(Role::Admin);
+pub const DELETE_IDENTITY_PROVIDER: Endpoint<u64, (), ()> =
+    Endpoint::delete("I1-delete", "/api/v1/identity_providers/{id}", "Delete an identity provider and its claim rules")
+        .role(Role::Admin);
+pub const LIST_CLAIM_RULES: Endpoint<(), (), Vec<ClaimRule>> =
+    Endpoint::get("I2-list", "/api/v1/claim_rules", "List claim rules").role(Role::Admin);
+pub const CREATE_CLAIM_RULE: Endpoint<(), ClaimRuleFields, ClaimRule> =
+    Endpoint::post("I2-create", "/api/v1/claim_rules", "Create a claim rule").role(Role::Admin).may_be_missing();
+pub const SHOW_CLAIM_RULE: Endpoint<u64, (), ClaimRule> =
+    Endpoint::get("I2-show", "/api/v1/claim_rules/{id}", "Show a claim rule").role(Role::Admin);
+pub const REPLACE_CLAIM_RULE: Endpoint<u64, ClaimRuleFields, ClaimRule> =
+    Endpoint::put("I2-replace", "/api/v1/claim_rules/{id}", "Replace a claim rule").role(Role::Admin);
+pub const DELETE_CLAIM_RULE: Endpoint<u64, (), ()> =
+    Endpoint::delete("I2-delete", "/api/v1/claim_rules/{id}", "Delete a claim rule").role(Role::Admin);
+pub const SHOW_GITLAB: Endpoint<(), (), GitLab> =
+    Endpoint::get("I3-show", "/api/v1/gitlab", "Show the GitLab instance whose job tokens are accepted")
+        .role(Role::Admin)
+        .may_be_missing();
+pub const REPLACE_GITLAB: Endpoint<(), GitLabChange, GitLab> =
+    Endpoint::put("I3-replace", "/api/v1/gitlab", "Accept the job tokens of a GitLab instance")
+        .role(Role::Admin)
+        .may_be_missing();
+pub const DELETE_GITLAB: Endpoint<(), (), ()> =
+    Endpoint::delete("I3-delete", "/api/v1/gitlab", "Stop accepting job tokens").role(Role::Admin);
+
+// Explanations of pulls.
+
+pub const EXPLAIN: Endpoint<(), ExplanationQuery, Explanation> =
+    Endpoint::get("X1", "/api/v1/explain", "Explain where an image would come from, and who may pull it")
+        .may_be_missing();
+pub const SHOW_PULLED: Endpoint<(), PulledQuery, Pulled> =
+    Endpoint::get("X2", "/api/v1/pulled", "Show whether a registry has just served an image").may_be_missing();
+pub const WHY: Endpoint<(), WhyQuery, Why> =
+    Endpoint::get("X3", "/api/v1/why", "Find out why a pull failed or was slow");
+
+// Stored images.
+
+pub const SHOW_STORAGE: Endpoint<(), StorageQuery, Storage> =
+    Endpoint::get("ST1", "/api/v1/storage", "Show the space that stored images take").may_be_missing();
+pub const COLLECT_GARBAGE: Endpoint<(), GarbageFields, Lines<Garbage>> =
+    Endpoint::post("ST2", "/api/v1/storage/gc", "Delete what nothing refers to").role(Role::Admin).json_lines();
+pub const SCRUB: Endpoint<(), (), Lines<Scrub>> =
+    Endpoint::post("ST3", "/api/v1/storage/scrub", "Verify all stored objects, and fetch damaged ones again")
+        .role(Role::Admin)
+        .json_lines();
+pub const SHOW_UNUSED: Endpoint<(), UnusedQuery, Unused> =
+    Endpoint::get("ST4", "/api/v1/storage/unused", "Show what a cleanup policy would delete").may_be_missing();
+pub const LIST_IMAGES: Endpoint<(), ImageQuery, Images> =
+    Endpoint::get("IM1", "/api/v1/images", "List the cached images with their sizes and pulls")
+        .may_be_missing()
+        .paginated();
+pub const SHOW_IMAGE: Endpoint<u64, ImageDetailsQuery, ImageDetails> =
+    Endpoint::get("IM2", "/api/v1/registries/{id}/image", "Show the cached tags and the pulls of an image");
+pub const PURGE_IMAGE: Endpoint<u64, ImagePurgeFields, PurgedImage> =
+    Endpoint::post("IM3", "/api/v1/upstreams/{id}/purge_image", "Delete an image from the cache")
+        .success(StatusCode::OK);
+pub const WARM_UP: Endpoint<u64, WarmUpFields, Lines<WarmedImage>> =
+    Endpoint::post("WU1", "/api/v1/registries/{id}/warm_up", "Download images before a client pulls them").json_lines();
+pub const SHOW_WARM_UP: Endpoint<u64, (), ScheduledWarmUp> =
+    Endpoint::get("WU2", "/api/v1/registries/{id}/warm_up", "Show the images that are downloaded regularly");
+pub const SCHEDULE_WARM_UP: Endpoint<u64, WarmUpSpec, ScheduledWarmUp> =
+    Endpoint::put("WU3", "/api/v1/registries/{id}/warm_up", "Set the images that are downloaded regularly");
+pub const DELETE_WARM_UP: Endpoint<u64, (), ()> =
+    Endpoint::delete("WU4", "/api/v1/registries/{id}/warm_up", "Download no images regularly");
+
+// The audit log, statistics and the cluster.
+
+pub const LIST_AUDIT_RECORDS: Endpoint<(), AuditQuery, Vec<Record>> =
+    Endpoint::get("L1", "/api/v1/audit", "List pulls and changes, newest first")
+        .role(Role::Maintainer)
+        .may_be_missing()
+        .paginated();
+pub const LIST_USAGE: Endpoint<(), UsageQuery, Vec<Usage>> =
+    Endpoint::get("L2", "/api/v1/usage", "Show usage statistics").may_be_missing().paginated().also_csv();
+pub const SHOW_ADOPTION: Endpoint<(), AdoptionQuery, Adoption> =
+    Endpoint::get("AD1", "/api/v1/adoption", "Show how many pulls use hardened images").may_be_missing().also_csv();
+pub const SHOW_TRAFFIC: Endpoint<(), TrafficQuery, Traffic> =
+    Endpoint::get("TR1", "/api/v1/traffic", "Show the traffic over time").may_be_missing();
+pub const SHOW_SAVINGS: Endpoint<(), SavingsQuery, Savings> =
+    Endpoint::get("TR2", "/api/v1/traffic/savings", "Show what the cache has saved").may_be_missing();
+pub const SHOW_PULL_LIMIT_USE: Endpoint<(), TrafficFilter, PullLimitUse> =
+    Endpoint::get("TR3", "/api/v1/traffic/pull_limit", "Show who used the pull limits of upstreams").may_be_missing();
+pub const SHOW_REFUSALS: Endpoint<(), TrafficFilter, Refusals> =
+    Endpoint::get("TR4", "/api/v1/traffic/refusals", "Show the pulls that each rule has refused").may_be_missing();
+pub const SHOW_ACTIVITY: Endpoint<(), (), Activity> =
+    Endpoint::get("AC1", "/api/v1/activity", "Show the current pulls and downloads of this gateway");
+pub const SHOW_CLUSTER: Endpoint<(), (), Cluster> =
+    Endpoint::get("CL1", "/api/v1/cluster", "Show the regions, gateways and nodes of the cluster").role(Role::Admin);

@@ -1,0 +1,48 @@
+//! The platforms that a warm-up names.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A platform of an image: `linux/amd64` or `linux/arm/v7`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Platform {
+    pub os: String,
+    pub architecture: String,
+    /// `None` for any variant.
+    pub variant: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("is no platform: write linux/amd64 or linux/arm/v7")]
+pub struct PlatformError;
+
+/// The platform of most fleets.
+impl Default for Platform {
+    fn default() -> Self {
+        Self { os: "linux".to_owned(), architecture: "amd64".to_owned(), variant: None }
+    }
+}
+
+impl FromStr for Platform {
+    type Err = PlatformError;
+
+    fn from_str(text: &str) -> Result<Self, PlatformError> {
+        let is_valid = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        let parts: Vec<&str> = text.split('/').filter(is_valid).collect();
+        let (os, architecture, variant) = match parts[..] {
+            [os, architecture] => (os, architecture, None),
+            [os, architecture, variant] => (os, architecture, Some(variant.to_owned())),
+            _ => return Err(PlatformError),
+        };
+        let is_whole = text.split('/').count() == parts.len();
+        let platform = Self { os: os.to_owned(), architecture: architecture.to_owned(), variant };
+        if is_whole { Ok(platform) } else { Err(PlatformError) }
+    }
+}
+
+impl fmt::Display for Platform {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.os, self.architecture)?;
+        self.variant.iter().try_for_each(|variant| write!(f, "/{variant}"))
+    }
+}

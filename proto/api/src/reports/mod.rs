@@ -1,0 +1,27 @@
+//! What the server reports about its cache, its pulls and its cluster: one file for each report, with its query.
+
+mod activity;
+mod adoption;
+mod audit;
+mod cache_entry;
+mod cluster;
+mod expiry;
+mod explanation;
+mod image;
+mod storage;
+mod story;
+mod traffic;
+mod usage;
+
+pub use activity::*;
+pub use adoption::*;
+pub use audit::*;
+pub use cache_entry::*;
+pub use cluster::*;
+pub use expiry::*;
+pub use explanation::*;
+pub use image::*;
+pub use storage::*;
+pub use story::*;
+pub use traffic::*;
+pub use usage::*;

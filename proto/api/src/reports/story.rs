@@ -1,0 +1,188 @@
+use roadstead_proto::limits;
+use roadstead_proto::records::story as domain;
+use roadstead_proto::records::story::search::STORIES_FOUND_MAX;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Time;
+
+/// What to find the cause of.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct WhyQuery {
+    /// What a client printed, a request ID, or an image as for `docker pull`. Without it, the newest stories are listed.
+    #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
+    pub text: Option<String>,
+    /// Filter by cause.
+    pub cause: Option<Cause>,
+    /// Most stories in the answer. Default: 20.
+    #[schemars(range(min = 1, max = STORIES_FOUND_MAX))]
+    pub limit: Option<u64>,
+}
+
+/// Why a pull failed or was slow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Why {
+    /// The cause; null if none was found.
+    pub cause: Option<Cause>,
+    /// The answer in one sentence.
+    pub summary: String,
+    /// What to do next.
+    pub advice: String,
+    /// Whether the text names the request of the first story, or its image or digest and no other request. Otherwise that story may
+    /// be of another pull.
+    pub is_certain: bool,
+    /// False if the metadata has no quorum, so that the newest stories of other gateways are missing.
+    pub is_complete: bool,
+    /// The stories that fit the text, newest first. The cause is that of the first one.
+    pub stories: Vec<Story>,
+    /// The failed requests of the last hour among all stories that the caller may read, by cause.
+    pub last_hour: Vec<CauseCount>,
+}
+
+/// The failed requests with one cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CauseCount {
+    /// The cause.
+    pub cause: Cause,
+    /// How many of them have a story.
+    pub requests: u64,
+    /// When the first one failed.
+    pub first_at: Time,
+}
+
+/// What happened to a request that failed, was slow or met a fault.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Story {
+    /// When it ended.
+    pub at: Time,
+    /// The request ID, which the gateway's log lines of the pull contain.
+    pub request_id: String,
+    /// The gateway that served it.
+    pub gateway: String,
+    /// The virtual registry; null if the request names none.
+    pub registry_id: Option<u64>,
+    /// The repository; null for a sign-in that names none.
+    pub repository: Option<String>,
+    /// The tag or digest; null for a sign-in or a list of tags.
+    pub reference: Option<String>,
+    /// `manifest`, `blob`, `tags`, `referrers` or `token`.
+    pub operation: String,
+    /// The principal, such as `token:ci`; null if it is unknown, or if a reader asks for the story of another one.
+    pub principal: Option<String>,
+    /// The IP address of the client; null if a reader asks for the story of another principal.
+    pub client: Option<String>,
+    /// HTTP status of the response; null if none was sent.
+    pub status: Option<u16>,
+    /// Whether the client did not get what it requested.
+    pub failed: bool,
+    /// The cause.
+    pub cause: Cause,
+    /// The step that explains the outcome.
+    pub summary: String,
+    /// What happened, in order.
+    pub steps: Vec<Step>,
+    /// The ID of its trace; null if traces are not exported.
+    pub trace_id: Option<String>,
+}
+
+/// One thing that happened in a pull, or that would happen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Step {
+    /// Milliseconds since the request arrived; null in an explanation.
+    pub after_ms: Option<u64>,
+    /// A sentence.
+    pub text: String,
+    /// The cause of a failure with internal addresses; null below the admin role.
+    pub detail: Option<String>,
+    /// Set if the step is a failure.
+    pub cause: Option<Cause>,
+}
+
+impl Step {
+    /// A step that would happen.
+    pub fn foreseen(step: domain::Step) -> Self {
+        Self { after_ms: None, text: step.text, detail: None, cause: step.cause.map(Into::into) }
+    }
+}
+
+names! {
+    /// Why a pull failed, was slow, or took another way.
+    Cause from domain::Cause {
+        /// An upstream is unreachable, or answers with an error.
+        UpstreamUnavailable = "upstream_unavailable",
+        /// An upstream does not answer in time.
+        UpstreamTimeout = "upstream_timeout",
+        /// The stored credentials of an upstream do not work.
+        UpstreamCredentials = "upstream_credentials",
+        /// An upstream refuses the image, and gives a reason.
+        UpstreamRefusal = "upstream_refusal",
+        /// The rate limit of an upstream is reached.
+        RateLimit = "rate_limit",
+        /// A blob or manifest does not match its digest or its size.
+        DamagedContent = "damaged_content",
+        /// No upstream has it.
+        NotFound = "not_found",
+        /// A rule denies it.
+        Rule = "rule",
+        /// The client has no valid token.
+        SignIn = "sign_in",
+        /// The request names no known registry, or is invalid.
+        InvalidRequest = "invalid_request",
+        /// The gateway has too many requests.
+        Overload = "overload",
+        /// The disk or the object store of the gateway is full, or fails.
+        Storage = "storage",
+        /// The gateway stopped during the response.
+        GatewayStopped = "gateway_stopped",
+        /// Another failure of a gateway, of the metadata or of an identity provider.
+        Gateway = "gateway",
+        /// Nothing failed, but the request took long.
+        Slow = "slow",
+        /// The disk of the client is full.
+        ClientDiskFull = "client_disk_full",
+        /// The client does not reach the gateway.
+        ClientConnection = "client_connection",
+    }
+}
+
+impl Cause {
+    /// What to do about it.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::UpstreamUnavailable | Self::UpstreamTimeout => {
+                "Nothing is wrong with the client or its token. Pull again later; `roadstead upstream test NAME` checks the upstream."
+            }
+            Self::UpstreamCredentials => {
+                "Nothing is wrong with the client or its token. A maintainer stores new credentials with `roadstead upstream update NAME`."
+            }
+            Self::UpstreamRefusal => "Ask the operator of the upstream, or pull another image.",
+            Self::RateLimit => "Pull again later. `roadstead usage pull-limit` shows who has used up the limit.",
+            Self::DamagedContent => {
+                "Nothing of it was stored. Pull again; if it repeats, the upstream or a proxy in front of it has a damaged copy."
+            }
+            Self::NotFound => {
+                "Check the name and the tag. A private image is also not found if the upstream's account may not read it."
+            }
+            Self::Rule => "Pull another image, or ask a maintainer: `roadstead upstream rules NAME` shows the rules.",
+            Self::SignIn => "Sign in with a valid token. A maintainer creates one with `roadstead token create NAME`.",
+            Self::InvalidRequest => "Correct the name of the image: `roadstead registry list` shows the prefixes.",
+            Self::Overload => "Pull again later. If it repeats, the operator has to raise the limit or add gateways.",
+            Self::Storage => {
+                "The operator has to check the gateway's disk and the object store: see `roadstead cache du`."
+            }
+            Self::GatewayStopped => {
+                "Pull again. A longer `--drain-timeout` lets more downloads end before a gateway stops."
+            }
+            Self::Gateway => {
+                "Pull again. If it repeats, the operator finds more with `roadstead cluster status` and in the log."
+            }
+            Self::Slow => {
+                "The times of the steps show what took long. A slow body may also be due to the client's network."
+            }
+            Self::ClientDiskFull => "Free space on the machine that pulls, for example with `docker system prune`.",
+            Self::ClientConnection => {
+                "Run `roadstead doctor` on the machine that pulls: it checks the address and the certificate."
+            }
+        }
+    }
+}

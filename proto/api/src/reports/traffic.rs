@@ -1,0 +1,263 @@
+use roadstead_proto::records::statistics::{Resolution, StatisticsRow};
+use roadstead_proto::time::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::usage::TIME_MAX;
+use crate::{GroupName, Time};
+
+/// About what a NAT gateway of a public cloud costs, in US dollars.
+pub const DEFAULT_PRICE_PER_GB: f64 = 0.05;
+
+/// Selects traffic.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficFilter {
+    /// Start: a date or a time. Default: 30 days before `to`; for pull limits, 6 hours.
+    #[schemars(length(max = TIME_MAX))]
+    pub from: Option<String>,
+    /// End: a date (inclusive) or a time. Default: now.
+    #[schemars(length(max = TIME_MAX))]
+    pub to: Option<String>,
+    /// Filter by the group of the registry.
+    pub group_id: Option<GroupName>,
+    /// Filter by registry.
+    pub registry_id: Option<u64>,
+    /// Filter by upstream.
+    pub upstream_id: Option<u64>,
+}
+
+/// Selects traffic over time.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficQuery {
+    #[serde(flatten)]
+    pub filter: TrafficFilter,
+    /// The length of a period. Default: `day`. Hours and half hours are kept for 40 days.
+    pub step: Option<TrafficStep>,
+    /// Sum each period by this field.
+    pub group_by: Option<TrafficGrouping>,
+    /// Only periods with faults or paused requests.
+    pub only_faults: Option<bool>,
+}
+
+/// Selects savings.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct SavingsQuery {
+    #[serde(flatten)]
+    pub filter: TrafficFilter,
+    /// List the savings by this field.
+    pub group_by: Option<TrafficGrouping>,
+    /// What downloading 10⁹ bytes from an upstream costs, in any currency. Default: 0.05.
+    #[schemars(range(min = 0, max = 1_000_000))]
+    pub price_per_gb: Option<f64>,
+}
+
+names! {
+    /// The length of the periods that traffic is summed over.
+    TrafficStep from Resolution {
+        HalfHour = "half_hour",
+        Hour = "hour",
+        Day = "day",
+        Total = "total",
+    }
+}
+
+names! {
+    /// The field that traffic is summed by.
+    TrafficGrouping {
+        Group = "group",
+        Registry = "registry",
+        Upstream = "upstream",
+    }
+}
+
+/// The time that an answer covers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficSpan {
+    /// The start, rounded down to a half hour.
+    pub from: Time,
+    /// The end.
+    pub to: Time,
+    /// False if there was too much data, and the oldest traffic is missing.
+    pub is_complete: bool,
+}
+
+/// What traffic belongs to. A field is null if the traffic is summed over it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficOwner {
+    /// The group of the registry.
+    pub group_id: Option<u64>,
+    /// The virtual registry.
+    pub registry_id: Option<u64>,
+    /// The upstream; also null for pulls that failed without content.
+    pub upstream_id: Option<u64>,
+}
+
+/// Traffic over time.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Traffic {
+    #[serde(flatten)]
+    pub span: TrafficSpan,
+    /// The periods that had traffic, oldest first.
+    pub periods: Vec<TrafficPeriod>,
+}
+
+/// The traffic of one period.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficPeriod {
+    /// When the period begins.
+    pub start: Time,
+    #[serde(flatten)]
+    pub owner: TrafficOwner,
+    /// Pulls: downloads of the manifest of an image.
+    pub pulls: u64,
+    /// Pulls served without asking an upstream.
+    pub hits: u64,
+    /// Requests of clients that failed, without those that a rule refused.
+    pub failed_pulls: u64,
+    /// Requests of clients that a rule refused.
+    pub refused_pulls: u64,
+    /// Bytes that clients received, also by a redirect.
+    pub served_bytes: u64,
+    /// Bytes that upstreams sent.
+    pub downloaded_bytes: u64,
+    /// Served minus downloaded bytes.
+    pub saved_bytes: i64,
+    /// Requests to upstreams.
+    pub upstream_requests: u64,
+    /// Requests without a usable answer, and downloads that broke off.
+    pub upstream_faults: u64,
+    /// Requests that were not sent, because the upstream was paused after faults.
+    pub paused_requests: u64,
+    /// Manifests that upstreams sent. They count against pull limits.
+    pub manifest_downloads: u64,
+    /// The mean time until an upstream sent its response headers or failed; null without requests.
+    pub mean_response_seconds: Option<f64>,
+}
+
+/// What the cache has saved.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Savings {
+    #[serde(flatten)]
+    pub span: TrafficSpan,
+    /// The price that the money is calculated with.
+    pub price_per_gb: f64,
+    /// The sum.
+    pub total: Saved,
+    /// The savings by the field in `group_by`, largest first; empty without it.
+    pub parts: Vec<SavingsPart>,
+}
+
+/// The savings of a group, registry or upstream.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SavingsPart {
+    #[serde(flatten)]
+    pub owner: TrafficOwner,
+    #[serde(flatten)]
+    pub saved: Saved,
+}
+
+/// Savings. They are negative if more was downloaded than served, for example by a warm-up.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Saved {
+    /// Pulls: downloads of the manifest of an image.
+    pub pulls: u64,
+    /// Pulls served without asking an upstream.
+    pub hits: u64,
+    /// Bytes that clients received, also by a redirect.
+    pub served_bytes: u64,
+    /// Bytes that upstreams sent.
+    pub downloaded_bytes: u64,
+    /// Served minus downloaded bytes.
+    pub saved_bytes: i64,
+    /// The price of the saved bytes.
+    pub saved_money: f64,
+    /// The time to download the saved bytes, at the speed that each upstream had in the time span. Upstreams that sent nothing in it
+    /// are left out; null if none sent anything.
+    pub saved_seconds: Option<f64>,
+}
+
+/// Who caused the manifest downloads that count against the pull limits of upstreams.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PullLimitUse {
+    #[serde(flatten)]
+    pub span: TrafficSpan,
+    /// Most downloads first.
+    pub accounts: Vec<ManifestDownloads>,
+}
+
+/// The manifests that one account made an upstream send.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ManifestDownloads {
+    /// The upstream.
+    pub upstream_id: Option<u64>,
+    /// The group of the registry; null for the sum of all other groups that share the upstream.
+    pub group_id: Option<u64>,
+    /// `token:ci`, `job:group/project`, `anonymous`, or `background` for warm-ups and refreshes. Null for other groups, and for
+    /// accounts beyond the limit of a day.
+    pub principal: Option<String>,
+    /// Manifests that the upstream sent.
+    pub manifest_downloads: u64,
+}
+
+/// The pulls that each rule has refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Refusals {
+    #[serde(flatten)]
+    pub span: TrafficSpan,
+    /// Most refusals first.
+    pub rules: Vec<RefusedPulls>,
+}
+
+/// The pulls through one registry that one rule has refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RefusedPulls {
+    #[serde(flatten)]
+    pub owner: TrafficOwner,
+    /// The rule, such as `deny library/python`, or `no allow rule matches`. Null for rules beyond the limit of a day.
+    pub rule: Option<String>,
+    /// Requests of clients that the rule refused.
+    pub refused_pulls: u64,
+}
+
+impl From<&StatisticsRow> for TrafficOwner {
+    fn from(row: &StatisticsRow) -> Self {
+        Self { group_id: row.group, registry_id: row.registry, upstream_id: row.upstream }
+    }
+}
+
+impl From<&StatisticsRow> for TrafficPeriod {
+    fn from(row: &StatisticsRow) -> Self {
+        let counts = row.counts();
+        let requests = counts.upstream_requests;
+        Self {
+            start: Timestamp(row.start).into(),
+            owner: row.into(),
+            pulls: counts.pulls,
+            hits: counts.hits,
+            failed_pulls: counts.failed_pulls,
+            refused_pulls: counts.refused_pulls,
+            served_bytes: counts.served_bytes,
+            downloaded_bytes: counts.downloaded_bytes,
+            upstream_requests: counts.upstream_requests,
+            upstream_faults: counts.upstream_faults,
+            paused_requests: counts.paused_requests,
+            manifest_downloads: counts.manifest_downloads,
+            saved_bytes: counts.saved_bytes(),
+            mean_response_seconds: counts.response_micros.checked_div(requests).map(|micros| micros as f64 / 1e6),
+        }
+    }
+}
+
+impl TrafficFilter {
+    /// All traffic from this time until now.
+    pub fn since(from: Time) -> Self {
+        Self { from: Some(from.to_string()), ..Self::default() }
+    }
+}
+
+impl TrafficQuery {
+    /// The sums of each period, not divided further.
+    pub fn new(filter: TrafficFilter, step: TrafficStep) -> Self {
+        Self { filter, step: Some(step), ..Self::default() }
+    }
+}

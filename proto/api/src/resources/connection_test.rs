@@ -1,0 +1,33 @@
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{ConnectionFields, UpstreamSpec};
+use crate::spec::FieldError;
+
+/// The settings that a connection test uses.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionTestFields {
+    #[serde(flatten)]
+    pub connection: ConnectionFields,
+    /// A host on another domain that may get the credentials as its token endpoint.
+    pub token_host: Option<String>,
+}
+
+impl ConnectionTestFields {
+    /// Validates the token host, and writes it to the settings of the test if it is given.
+    pub fn apply_token_host(&self, settings: &mut UpstreamSettings) -> Result<(), FieldError> {
+        UpstreamSpec { token_host: self.token_host.clone(), ..UpstreamSpec::default() }.apply(settings, Role::Reader)
+    }
+}
+
+/// The result of a connection test.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionTest {
+    /// Whether the connection succeeded.
+    pub success: bool,
+    /// The error, such as `Error: 401 - Unauthorized`; absent on success.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub result: Option<String>,
+}

@@ -1,0 +1,87 @@
+use std::fmt;
+
+use roadstead_proto::configuration::registry::{self as domain, GroupId, GroupRef};
+use roadstead_proto::limits;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Time;
+use crate::schema::GROUP;
+
+/// A group: the unit of tenancy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Group {
+    /// Its ID.
+    pub id: u64,
+    /// Its path.
+    pub path: String,
+    /// When it was created.
+    pub created_at: Time,
+}
+
+/// Creates a group.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct GroupFields {
+    /// Its path, such as `team-a` or `platform/ci`; not a number.
+    #[schemars(extend("pattern" = GROUP, "maxLength" = limits::GROUP_PATH_MAX))]
+    pub path: String,
+}
+
+/// A group, by ID or path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(extend("examples" = ["default"]))]
+pub enum GroupName {
+    /// Its ID.
+    #[schemars(extend("minimum" = 1, "maximum" = i64::MAX))]
+    Id(u64),
+    /// Its path.
+    #[schemars(extend("pattern" = GROUP, "maxLength" = limits::GROUP_PATH_MAX))]
+    Path(String),
+}
+
+/// Filters a list by group.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GroupQuery {
+    /// Filter by group.
+    pub group_id: Option<GroupName>,
+}
+
+impl From<&domain::Group> for Group {
+    fn from(group: &domain::Group) -> Self {
+        Self { id: group.id.0, path: group.path.clone(), created_at: group.created_at.into() }
+    }
+}
+
+impl GroupName {
+    pub fn is(&self, group: &domain::Group) -> bool {
+        match self {
+            Self::Id(id) => group.id.0 == *id,
+            Self::Path(path) => group.path == *path,
+        }
+    }
+
+    /// The group as commands name it. `None` for an ID or path that no group can have.
+    pub fn reference(&self) -> Option<GroupRef> {
+        match self {
+            Self::Id(id) => GroupId::from_number(*id).map(GroupRef::Id),
+            Self::Path(path) => path.parse().ok(),
+        }
+    }
+}
+
+impl fmt::Display for GroupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Id(id) => id.fmt(f),
+            Self::Path(path) => path.fmt(f),
+        }
+    }
+}
+
+/// Digits are an ID, like in the paths of the API.
+impl From<&str> for GroupName {
+    fn from(text: &str) -> Self {
+        text.parse().map_or_else(|_| Self::Path(text.to_owned()), Self::Id)
+    }
+}

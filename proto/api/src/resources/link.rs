@@ -1,0 +1,49 @@
+use roadstead_proto::configuration::registry as domain;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The link between a virtual registry and one of its upstreams.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Link {
+    /// Its ID.
+    pub id: u64,
+    /// The virtual registry.
+    pub registry_id: u64,
+    /// The upstream.
+    pub upstream_id: u64,
+    /// From 1; 1 is asked first.
+    pub position: u32,
+}
+
+/// Adds an upstream to a virtual registry.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+pub struct LinkFields {
+    /// The virtual registry.
+    pub registry_id: u64,
+    /// The upstream.
+    pub upstream_id: u64,
+}
+
+/// Adds an upstream, also of another group, to a virtual registry.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+pub struct SharedLinkFields {
+    #[serde(flatten)]
+    pub common: LinkFields,
+    /// Confirms that clients without a token may pull from an upstream of another group, if the registry allows anonymous
+    /// pulls. Only for admins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub open_shared_upstreams: Option<bool>,
+}
+
+/// Moves an upstream within a virtual registry.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+pub struct LinkPosition {
+    /// The new position, from 1. Upstreams in between move by one. Past the end means last.
+    pub position: i64,
+}
+
+impl From<domain::Link> for Link {
+    fn from(domain::Link { id, registry, upstream, position }: domain::Link) -> Self {
+        Self { id: id.0, registry_id: registry.0, upstream_id: upstream.0, position }
+    }
+}

@@ -1,0 +1,251 @@
+//! What can be set for an upstream, and which values are valid.
+//!
+//! A new setting needs a field of [`UpstreamSpec`], a step in [`UpstreamSpec::apply`], and a field of [`FullUpstream`] with the same
+//! name. `docs/developers/contributing.md` lists the other files. See [`crate::spec`] for what is derived.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_https::Certificates;
+use roadstead_proto::configuration::counterpart::CounterpartExceptions;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::rule::OwnedImages;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::{FullUpstream, GroupName, OnError, OnNotFound, Rule};
+use crate::schema::LINE;
+use crate::spec::{self, FieldError, Spec, invalid};
+
+/// The maximum of GitLab's database column, some 245,000 years.
+const HOURS_MAX: u64 = i32::MAX as u64;
+const HOUR: u64 = 3600;
+
+/// The address of an upstream and the credentials for it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionFields {
+    /// The address of the registry: http or https, at most 255 characters. A path prefix is kept. A new address empties
+    /// the cache of the upstream, and never gets the stored credentials.
+    #[schemars(length(max = limits::UPSTREAM_URL_MAX))]
+    pub url: Option<String>,
+    /// User name for the upstream registry, which needs a password; at most 16 KiB.
+    #[schemars(length(max = limits::CREDENTIAL_MAX))]
+    pub username: Option<String>,
+    /// At most 16 KiB, and may have several lines. Never returned.
+    #[serde(default, with = "crate::secret_field")]
+    #[schemars(with = "Option<String>", length(max = limits::CREDENTIAL_MAX))]
+    pub password: Option<Secret>,
+}
+
+/// The settings of an upstream that `/api/v4` has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpstreamFields {
+    #[serde(flatten)]
+    pub connection: ConnectionFields,
+    /// Its name, at most 255 characters.
+    #[schemars(length(max = limits::NAME_MAX), extend("pattern" = LINE))]
+    pub name: Option<String>,
+    /// Free text of at most 1024 characters.
+    #[schemars(length(max = limits::DESCRIPTION_MAX))]
+    pub description: Option<String>,
+    /// Hours that a tag stays fresh; 0 means forever. Default: 24.
+    pub cache_validity_hours: Option<i64>,
+}
+
+/// All settings of an upstream, to create or change it in one step.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpstreamSpec {
+    #[serde(flatten)]
+    pub common: UpstreamFields,
+    /// How long a tag stays fresh; 0 means forever. Default: `cache_validity_hours`, which it overrides.
+    pub cache_validity_seconds: Option<i64>,
+    /// How much longer a tag is served while the upstream fails. Default: 7 days.
+    pub stale_if_error_seconds: Option<i64>,
+    /// When the upstream fails, the pull fails (`stop`) or the next upstream is asked (`next`). Default: `stop`.
+    pub on_error: Option<OnError>,
+    /// When the upstream answers 404 for a cached tag, it is served for 24 more hours (`stale`) or no longer (`gone`). Default:
+    /// `stale`.
+    pub on_not_found: Option<OnNotFound>,
+    /// The registry that it is a mirror of, such as `docker.io`. An empty text removes it.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub stands_for: Option<String>,
+    /// A host on another domain that may get the credentials as its token endpoint. An empty text removes it. Unless an admin sets
+    /// it, a new one removes the stored credentials, as a new address does.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub token_host: Option<String>,
+    /// Patterns of images that only this upstream is asked for, such as `platform/**`; at most 50. If there are any, it is
+    /// asked for no others.
+    pub owns: Option<Vec<String>>,
+    /// Whether its images count as hardened in the adoption report. Default: false.
+    pub hardened: Option<bool>,
+    /// Exceptions that name the images here that replace others, such as `golang:* = golang:1.25-dev` or `library/foo = none`; at
+    /// most 200. The first one that matches decides.
+    pub counterparts: Option<Vec<String>>,
+    /// Certificate authorities (PEM) to trust for this upstream, besides those of the system. An empty text removes them.
+    #[schemars(length(max = limits::UPSTREAM_CA_MAX))]
+    pub ca: Option<String>,
+    /// At most 50 rules that allow or deny images. The most specific one that matches decides, and one `allow` rule denies
+    /// everything else.
+    pub rules: Option<Vec<Rule>>,
+}
+
+/// Creates an upstream that no virtual registry uses yet.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct UnlinkedUpstreamFields {
+    /// The group it belongs to.
+    pub group_id: GroupName,
+    #[serde(flatten)]
+    pub settings: UpstreamSpec,
+}
+
+impl UpstreamSpec {
+    /// Validates the given fields and writes them to `settings`, on behalf of a caller with the role `by`. The credentials are
+    /// only validated, because storing them takes the secret key.
+    pub fn apply(&self, settings: &mut UpstreamSettings, by: Role) -> Result<(), FieldError> {
+        self.common.connection.check_credentials()?;
+        if let Some(url) = self.common.connection.parsed_url()? {
+            settings.url = url;
+        }
+        if let Some(text) = &self.common.name {
+            settings.name = spec::name(text)?.as_str().to_owned();
+        }
+        if let Some(text) = &self.common.description {
+            settings.description = spec::description(text)?.map(|text| text.as_str().to_owned());
+        }
+        if let Some(hours) = self.common.cache_validity_hours {
+            settings.validity = duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
+        }
+        if let Some(seconds) = self.cache_validity_seconds {
+            settings.validity = duration(seconds, 1).map_err(invalid("cache_validity_seconds"))?;
+        }
+        if let Some(seconds) = self.stale_if_error_seconds {
+            settings.stale_if_error = duration(seconds, 1).map_err(invalid("stale_if_error_seconds"))?;
+        }
+        if let Some(on_error) = self.on_error {
+            settings.on_error = on_error.into();
+        }
+        if let Some(on_not_found) = self.on_not_found {
+            settings.on_not_found = on_not_found.into();
+        }
+        if let Some(name) = &self.stands_for {
+            let namespace =
+                (!name.is_empty()).then(|| Namespace::host(name)).transpose().map_err(invalid("stands_for"))?;
+            let stays_approved = settings.approved.stands_for && settings.stands_for == namespace;
+            settings.approved.stands_for = namespace.is_some() && (stays_approved || by == Role::Admin);
+            settings.stands_for = namespace;
+        }
+        if let Some(host) = &self.token_host {
+            settings.token_host = Namespace::optional(host).map_err(invalid("token_host"))?;
+        }
+        if let Some(owns) = &self.owns {
+            settings.owns = OwnedImages::parse(owns).map_err(invalid("owns"))?;
+        }
+        if let Some(hardened) = self.hardened {
+            settings.approved.hardened = hardened && (settings.approved.hardened || by == Role::Admin);
+            settings.hardened = hardened;
+        }
+        if let Some(texts) = &self.counterparts {
+            settings.counterparts = CounterpartExceptions::parse(texts).map_err(invalid("counterparts"))?;
+        }
+        if let Some(pem) = &self.ca {
+            settings.ca = authorities(pem).map_err(invalid("ca"))?;
+        }
+        if let Some(rules) = &self.rules {
+            settings.rules = Rule::parse(rules).map_err(invalid("rules"))?;
+        }
+        Ok(())
+    }
+
+    /// Collects values of [`spec::upstream_settings`], by the names of their fields.
+    ///
+    /// # Errors
+    /// If a value does not have the type of its field.
+    pub fn from_values(values: Map<String, Value>) -> Result<Self, serde_json::Error> {
+        serde_json::from_value(values.into())
+    }
+}
+
+impl Spec for UpstreamSpec {
+    fn example() -> Value {
+        json!({ "name": "example", "url": "https://registry.example" })
+    }
+
+    fn stored(&self) -> Result<Value, FieldError> {
+        let connection = &self.common.connection;
+        let url = connection.parsed_url()?.ok_or_else(|| invalid("url")("is missing"))?;
+        let mut settings = UpstreamSettings::new("", url);
+        self.apply(&mut settings, Role::Admin)?;
+        let at = Timestamp(0);
+        let upstream = Upstream {
+            id: UpstreamId(0),
+            group: GroupId(0),
+            settings,
+            epoch: Epoch(0),
+            created_at: at,
+            updated_at: at,
+        };
+        let mut stored = FullUpstream::from(&upstream);
+        stored.common.username = connection.username.clone().filter(|username| !username.is_empty());
+        Ok(json!(stored))
+    }
+}
+
+impl ConnectionFields {
+    pub fn parsed_url(&self) -> Result<Option<UpstreamUrl>, FieldError> {
+        self.url.as_deref().map(str::parse).transpose().map_err(invalid("url"))
+    }
+
+    pub fn check_credentials(&self) -> Result<(), FieldError> {
+        let password = self.password.as_ref().map(Secret::expose);
+        for (field, text) in [("username", self.username.as_deref()), ("password", password)] {
+            if text.is_some_and(|text| text.len() > limits::CREDENTIAL_MAX) {
+                return Err(invalid(field)(format!("is too long (maximum is {} bytes)", limits::CREDENTIAL_MAX)));
+            }
+        }
+        // In Basic credentials the user name ends at the first colon (RFC 7617 section 2).
+        if self.username.as_ref().is_some_and(|username| username.contains(':')) {
+            return Err(invalid("username")("must not contain a colon"));
+        }
+        Ok(())
+    }
+}
+
+/// `count` units of `unit` seconds each.
+fn duration(count: i64, unit: u64) -> Result<Duration, String> {
+    let most = HOURS_MAX * HOUR / unit;
+    let count = u64::try_from(count).ok().filter(|count| *count <= most);
+    count.map(|count| Duration::from_secs(count * unit)).ok_or_else(|| format!("must be 0 to {most}"))
+}
+
+fn authorities(pem: &str) -> Result<Option<Arc<str>>, String> {
+    if pem.trim().is_empty() {
+        return Ok(None);
+    }
+    if pem.len() > limits::UPSTREAM_CA_MAX {
+        return Err(format!("is too long (maximum is {} characters)", limits::UPSTREAM_CA_MAX));
+    }
+    let certificates = Certificates::from_pem(pem.as_bytes()).map_err(|error| error.to_string())?;
+    Ok(Some(certificates.to_pem().into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_sent_and_not_printed() {
+        let fields = ConnectionFields { password: Some(Secret::new("hunter2")), ..ConnectionFields::default() };
+        assert!(!format!("{fields:?}").contains("hunter2"));
+        let json = serde_json::to_value(&fields).unwrap();
+        assert_eq!(json["password"], "hunter2");
+        assert_eq!(serde_json::from_value::<ConnectionFields>(json).unwrap(), fields);
+    }
+}

@@ -1,0 +1,133 @@
+use roadstead_proto::configuration::registry as domain;
+use roadstead_proto::image::reference::{ImageReference, without_command};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::Platform;
+use crate::spec::{FieldError, Spec, invalid};
+
+/// Images to download before a client pulls them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WarmUpFields {
+    /// At most 1,000 images, such as `nginx:1.27` or `quay.io/prometheus/prometheus`.
+    #[schemars(length(max = WARM_UP_IMAGES_MAX), inner(length(max = WARM_UP_TEXT_MAX)))]
+    pub images: Vec<String>,
+    /// Platforms of images that exist for several. Default: `linux/amd64`.
+    #[schemars(length(max = WARM_UP_PLATFORMS_MAX), inner(length(max = WARM_UP_TEXT_MAX)))]
+    pub platforms: Option<Vec<String>>,
+}
+
+/// Images to download regularly.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WarmUpSpec {
+    #[serde(flatten)]
+    pub warm_up: WarmUpFields,
+    /// Hours between two downloads, 1 to 720. Default: 24.
+    #[schemars(range(min = 1, max = WARM_UP_HOURS_MAX))]
+    pub every_hours: Option<u32>,
+}
+
+/// The images that a virtual registry downloads regularly.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ScheduledWarmUp {
+    /// Image references as in a Kubernetes manifest.
+    pub images: Vec<String>,
+    /// Platforms of images that exist for several.
+    pub platforms: Vec<String>,
+    /// Hours between two downloads.
+    pub every_hours: u32,
+}
+
+/// How much of an image is stored. The last line of each image has a `digest` and all bytes, or an `error`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WarmedImage {
+    /// The image, as requested.
+    pub image: String,
+    /// The digest that it names; null until it is known.
+    pub digest: Option<String>,
+    /// The size of its layers and configurations.
+    pub bytes: u64,
+    /// The part of it that is stored or being downloaded.
+    pub stored_bytes: u64,
+    /// Whether the image is stored.
+    pub is_complete: bool,
+    /// Why it could not be downloaded.
+    pub error: Option<String>,
+}
+
+impl WarmedImage {
+    /// The last line of an image that could not be downloaded.
+    pub fn failed(image: String, error: String) -> Self {
+        Self { image, digest: None, bytes: 0, stored_bytes: 0, is_complete: false, error: Some(error) }
+    }
+}
+
+/// Most images of one warm-up.
+pub const WARM_UP_IMAGES_MAX: usize = 1000;
+const WARM_UP_PLATFORMS_MAX: usize = 20;
+/// Longest image reference or platform.
+pub const WARM_UP_TEXT_MAX: usize = 512;
+/// The default time between two scheduled warm-ups.
+pub const WARM_UP_HOURS_DEFAULT: u32 = 24;
+/// Longest time between two scheduled warm-ups.
+const WARM_UP_HOURS_MAX: u32 = 720;
+
+impl WarmUpFields {
+    /// Checks the number and length of all texts, and parses the platforms.
+    pub fn checked_platforms(&self) -> Result<Vec<Platform>, FieldError> {
+        let platforms = self.platforms.as_deref().unwrap_or_default();
+        if self.images.len() > WARM_UP_IMAGES_MAX {
+            return Err(invalid("images")(format!("are more than {WARM_UP_IMAGES_MAX}")));
+        }
+        if self.images.iter().chain(platforms).any(|text| text.len() > WARM_UP_TEXT_MAX) {
+            return Err(invalid("images")(format!("have more than {WARM_UP_TEXT_MAX} characters")));
+        }
+        if platforms.len() > WARM_UP_PLATFORMS_MAX {
+            return Err(invalid("platforms")(format!("are more than {WARM_UP_PLATFORMS_MAX}")));
+        }
+        if platforms.is_empty() {
+            return Ok(vec![Platform::default()]);
+        }
+        let parse = |text: &String| text.parse().map_err(|error| invalid("platforms")(format!("{text:?} {error}")));
+        platforms.iter().map(parse).collect()
+    }
+
+    /// The images without pull commands. A pasted command may contain a password, which must not be stored or logged.
+    pub fn image_names(&self) -> Vec<String> {
+        self.images.iter().map(|image| without_command(image).to_owned()).collect()
+    }
+}
+
+impl WarmUpSpec {
+    /// Validates the fields, and returns the warm-up that a registry stores.
+    pub fn scheduled(&self) -> Result<domain::WarmUp, FieldError> {
+        let platforms = self.warm_up.checked_platforms()?.iter().map(ToString::to_string).collect();
+        let images = self.warm_up.image_names();
+        if let Some(image) = images.iter().find(|image| image.parse::<ImageReference>().is_err()) {
+            return Err(invalid("images")(format!("{image:?} is no image reference")));
+        }
+        let every_hours = self.every_hours.unwrap_or(WARM_UP_HOURS_DEFAULT);
+        if !(1..=WARM_UP_HOURS_MAX).contains(&every_hours) {
+            return Err(invalid("every_hours")(format!("must be 1 to {WARM_UP_HOURS_MAX}")));
+        }
+        Ok(domain::WarmUp { images, platforms, every_hours })
+    }
+}
+
+impl Spec for WarmUpSpec {
+    fn example() -> Value {
+        json!({ "images": [] })
+    }
+
+    fn stored(&self) -> Result<Value, FieldError> {
+        Ok(json!(ScheduledWarmUp::from(&self.scheduled()?)))
+    }
+}
+
+impl From<&domain::WarmUp> for ScheduledWarmUp {
+    fn from(warm_up: &domain::WarmUp) -> Self {
+        let domain::WarmUp { images, platforms, every_hours } = warm_up.clone();
+        Self { images, platforms, every_hours }
+    }
+}

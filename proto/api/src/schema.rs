@@ -1,0 +1,250 @@
+//! Reads values by the JSON Schema of their type.
+//!
+//! The types of the API accept unknown keys, because a newer server may send more of them. Requests and files are checked here.
+
+use roadstead_proto::configuration::registry::GroupRef;
+use roadstead_proto::text::is_deceptive;
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize as _, Deserializer};
+use serde_json::{Map, Value};
+
+use crate::iso8601;
+
+/// The pattern of a text in one line, such as a name. Control characters could forge log lines.
+pub(crate) const LINE: &str = r"^[^\x00-\x1f\x7f-\x9f]*$";
+/// The pattern of a group's path or number.
+pub(crate) const GROUP: &str = r"^[A-Za-z0-9_.-]+(/[A-Za-z0-9_.-]+)*$";
+
+/// What happens to keys that a type does not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnknownKeys {
+    Ignore,
+    Reject,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SchemaError {
+    Invalid,
+    /// The path of the key, such as `rules.colour`.
+    UnknownKey(String),
+}
+
+/// The schema of a request type, without references.
+pub fn schema_of<T: JsonSchema>() -> Value {
+    let settings = SchemaSettings::draft2020_12().for_deserialize().with(|settings| {
+        settings.meta_schema = None;
+        settings.inline_subschemas = true;
+    });
+    settings.into_generator().into_root_schema_for::<T>().to_value()
+}
+
+/// Deserializes a value of a file and rejects keys that its type does not have. For `#[serde(deserialize_with)]`.
+///
+/// # Errors
+/// If the value has an unknown key, or does not fit the type.
+pub fn without_unknown_keys<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: DeserializeOwned + JsonSchema,
+{
+    let value = Value::deserialize(deserializer)?;
+    if let Err(SchemaError::UnknownKey(key)) = conform(&schema_of::<T>(), value.clone(), UnknownKeys::Reject) {
+        return Err(D::Error::custom(format_args!("unknown field `{key}`")));
+    }
+    serde_json::from_value(value).map_err(D::Error::custom)
+}
+
+/// Converts a value to the form that its schema requires. Numbers may be written as text, because forms have only text, and text
+/// as numbers, because scripts are often inexact.
+pub fn conform(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
+    if let Some(alternatives) = ["anyOf", "oneOf"].into_iter().find_map(|key| schema[key].as_array()) {
+        let mut error = SchemaError::Invalid;
+        for alternative in alternatives {
+            match conform(alternative, value.clone(), unknown) {
+                Err(SchemaError::Invalid) => {}
+                Err(unknown_key) => error = unknown_key,
+                conformed => return conformed,
+            }
+        }
+        return Err(error);
+    }
+    let has_type = |name: &str| match &schema["type"] {
+        Value::Array(types) => types.iter().any(|one| one == name),
+        one => one == name,
+    };
+    let conformed = match value {
+        Value::Null => has_type("null").then_some(Value::Null),
+        value if has_type("object") => return object(schema, value, unknown),
+        value if has_type("array") => return array(schema, value, unknown),
+        value if has_type("string") => text(schema, value),
+        value if has_type("integer") => integer(schema, &value),
+        value if has_type("number") => number(schema, &value),
+        value if has_type("boolean") => boolean(&value),
+        _ => None,
+    };
+    conformed.ok_or(SchemaError::Invalid)
+}
+
+/// Parses a list or an object that a form contains as JSON text.
+fn from_form(value: Value) -> Value {
+    match value {
+        Value::String(text) => serde_json::from_str(&text).unwrap_or_default(),
+        value => value,
+    }
+}
+
+fn object(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
+    let Value::Object(fields) = from_form(value) else { return Err(SchemaError::Invalid) };
+    let mut required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    if required.any(|name| !fields.contains_key(name)) {
+        return Err(SchemaError::Invalid);
+    }
+    let mut conformed = Map::new();
+    for (name, value) in fields {
+        let others = schema.get("additionalProperties").filter(|others| others.is_object());
+        match schema["properties"].get(&name).or(others) {
+            Some(schema) => {
+                let value = conform(schema, value, unknown).map_err(|error| error.below(&name))?;
+                conformed.insert(name, value);
+            }
+            None if unknown == UnknownKeys::Reject => return Err(SchemaError::UnknownKey(name)),
+            None => {}
+        }
+    }
+    Ok(conformed.into())
+}
+
+fn array(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
+    let Value::Array(items) = from_form(value) else { return Err(SchemaError::Invalid) };
+    items.into_iter().map(|item| conform(&schema["items"], item, unknown)).collect()
+}
+
+fn text(schema: &Value, value: Value) -> Option<Value> {
+    let text = match value {
+        Value::String(text) => text,
+        // A number with a fraction, or beyond 64 bits, has lost its original spelling: 1.50 would become 1.5.
+        Value::Number(number) if !number.is_f64() => number.to_string(),
+        Value::Bool(truth) => truth.to_string(),
+        _ => return None,
+    };
+    let is_value = match (schema.get("const"), &schema["enum"]) {
+        (Some(value), _) => *value == text,
+        (None, Value::Array(values)) => values.iter().any(|value| *value == text),
+        (None, _) => true,
+    };
+    let fits = match schema["pattern"].as_str() {
+        Some(LINE) => !text.contains(is_deceptive),
+        Some(GROUP) => text.parse::<GroupRef>().is_ok(),
+        // No legitimate text contains a NUL, and some stores end a text there.
+        _ => !text.contains('\0'),
+    };
+    let is_time = schema["format"] != "date-time" || iso8601::parse(&text).is_some();
+    (is_value && fits && is_time).then_some(Value::String(text))
+}
+
+fn integer(schema: &Value, value: &Value) -> Option<Value> {
+    let text = match value {
+        Value::String(text) => text.trim().to_owned(),
+        Value::Number(number) => number.to_string(),
+        _ => return None,
+    };
+    match schema["minimum"].as_u64() {
+        Some(least) => text.parse::<u64>().ok().filter(|number| *number >= least).map(Value::from),
+        None => text.parse::<i64>().ok().map(Value::from),
+    }
+}
+
+fn number(schema: &Value, value: &Value) -> Option<Value> {
+    let number = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok())?;
+    let allowed = schema["minimum"].as_f64().unwrap_or(f64::MIN)..=schema["maximum"].as_f64().unwrap_or(f64::MAX);
+    allowed.contains(&number).then(|| number.into())
+}
+
+fn boolean(value: &Value) -> Option<Value> {
+    let text = match value {
+        Value::String(text) => text.to_ascii_lowercase(),
+        Value::Bool(_) | Value::Number(_) => value.to_string(),
+        _ => return None,
+    };
+    match text.as_str() {
+        "true" | "t" | "1" | "yes" | "on" => Some(Value::Bool(true)),
+        "false" | "f" | "0" | "no" | "off" => Some(Value::Bool(false)),
+        _ => None,
+    }
+}
+
+impl SchemaError {
+    fn below(self, name: &str) -> Self {
+        match self {
+            Self::UnknownKey(key) => Self::UnknownKey(format!("{name}.{key}")),
+            Self::Invalid => Self::Invalid,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{ClaimRuleFields, GroupName, RuleList, TokenSpec, UpstreamSpec};
+
+    fn read<T: JsonSchema>(value: Value) -> Result<Value, SchemaError> {
+        conform(&schema_of::<T>(), value, UnknownKeys::Reject)
+    }
+
+    #[test]
+    fn values_may_be_written_in_several_ways() {
+        let upstream = json!({
+            "name": 7, "cache_validity_seconds": "90", "on_error": "next", "rules": r#"[{"effect":"deny","image":"a"}]"#, "owns": ["a"],
+        });
+        let expected = json!({
+            "name": "7", "cache_validity_seconds": 90, "on_error": "next", "rules": [{ "effect": "deny", "image": "a" }], "owns": ["a"],
+        });
+        assert_eq!(read::<UpstreamSpec>(upstream), Ok(expected));
+        let rule = json!({ "provider_id": "1", "claims": { "protected": true }, "group_id": "7", "role": "reader" });
+        let expected = json!({ "provider_id": 1, "claims": { "protected": "true" }, "group_id": 7, "role": "reader" });
+        assert_eq!(read::<ClaimRuleFields>(rule), Ok(expected));
+    }
+
+    #[test]
+    fn invalid_values_are_rejected() {
+        let token = |name: &str, value: Value| {
+            let mut token = json!({ "name": "a", "group_id": 1, "role": "reader" });
+            token[name] = value;
+            read::<TokenSpec>(token)
+        };
+        assert!(token("expires_at", json!("2100-01-01")).is_ok());
+        for (name, value) in [
+            ("name", json!("a\nb")),
+            ("name", json!("a\u{202e}b")),
+            ("name", json!(1.5)),
+            ("name", json!(["a"])),
+            ("role", json!("owner")),
+            ("group_id", json!("a//b")),
+            ("group_id", json!(0)),
+            ("expires_at", json!("soon")),
+            ("expires_in_seconds", json!(1.5)),
+        ] {
+            assert_eq!(token(name, value.clone()), Err(SchemaError::Invalid), "{name} {value}");
+        }
+    }
+
+    #[test]
+    fn groups_are_numbers_or_paths() {
+        for (group, expected) in [(json!("785414"), json!(785_414)), (json!(7), json!(7)), (json!("a/b"), json!("a/b"))]
+        {
+            assert_eq!(read::<GroupName>(group), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn unknown_keys_are_named_with_their_path() {
+        let rules = json!({ "rules": [{ "effect": "deny", "image": "a", "colour": "red" }] });
+        assert_eq!(read::<RuleList>(rules.clone()), Err(SchemaError::UnknownKey("rules.colour".to_owned())));
+        let without = json!({ "rules": [{ "effect": "deny", "image": "a" }] });
+        assert_eq!(conform(&schema_of::<RuleList>(), rules, UnknownKeys::Ignore), Ok(without));
+    }
+}

@@ -1,0 +1,224 @@
+//! The specification of a resource: its fields, with their types, texts, defaults and validation.
+//!
+//! A specification is the type of the request that creates the resource, such as [`UpstreamSpec`]. The server and the first start
+//! apply it directly. The attributes of the Terraform provider are derived from its [`Field`]s. For an upstream, so are the keys of
+//! `roadstead apply` and `export`, the flags, and the values of the form of the web interface.
+
+use std::fmt::Display;
+use std::sync::LazyLock;
+
+use roadstead_proto::text::{Description, DisplayName, is_deceptive};
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::{CleanupPolicySpec, RegistrySpec, TokenSpec, UpstreamSpec, WarmUpSpec};
+
+pub static UPSTREAM: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<UpstreamSpec>);
+pub static REGISTRY: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<RegistrySpec>);
+pub static TOKEN: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<TokenSpec>);
+pub static CLEANUP_POLICY: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<CleanupPolicySpec>);
+pub static WARM_UP: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<WarmUpSpec>);
+
+/// The fields of an upstream that every client treats alike. Clients handle the name, the address and the credentials themselves,
+/// and `cache_validity_hours` is the form that `/api/v4` has of `cache_validity_seconds`.
+pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
+    let others = ["name", "url", "username", "password", "cache_validity_hours"];
+    UPSTREAM.iter().filter(move |field| !others.contains(&field.name.as_str()))
+}
+
+pub(crate) trait Spec: DeserializeOwned + JsonSchema {
+    /// The required fields, with any valid values.
+    fn example() -> Value;
+
+    /// Validates the fields, and returns them as the server would report a new resource: normalised, and with all defaults.
+    fn stored(&self) -> Result<Value, FieldError>;
+}
+
+/// The value of a field is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field} {reason}")]
+pub struct FieldError {
+    pub field: &'static str,
+    /// Continues the name of the field, as in `can't be blank`.
+    pub reason: String,
+}
+
+/// For `map_err`: blames a field.
+pub(crate) fn invalid<E: Display>(field: &'static str) -> impl Fn(E) -> FieldError {
+    move |reason| FieldError { field, reason: reason.to_string() }
+}
+
+/// Validates the name of any resource.
+pub fn name(text: &str) -> Result<DisplayName, FieldError> {
+    if text.contains(is_deceptive) {
+        return Err(invalid("name")("must not contain control characters"));
+    }
+    text.parse().map_err(invalid("name"))
+}
+
+/// Validates the description of any resource. An empty one becomes `None`.
+pub fn description(text: &str) -> Result<Option<Description>, FieldError> {
+    (!text.is_empty()).then(|| text.parse().map_err(invalid("description"))).transpose()
+}
+
+/// A field of a specification, read from the JSON Schema of its type.
+#[derive(Debug)]
+pub struct Field {
+    /// Its name in the API and in Terraform.
+    pub name: String,
+    /// Its doc comment, without the sentence about a `default` that is not null.
+    pub description: String,
+    pub kind: FieldKind,
+    pub is_required: bool,
+    /// Its value in a new resource if it is left out.
+    pub default: Value,
+    stored: fn(&str, &Value) -> Result<Value, String>,
+}
+
+#[derive(Debug)]
+pub enum FieldKind {
+    Bool,
+    Number,
+    /// A number whose name ends in `_seconds`. Files and flags have a duration such as `24h`.
+    Seconds,
+    /// The server reports an empty text as null.
+    Text,
+    OneOf(Vec<String>),
+    Texts,
+    /// A list of objects with these fields. The list is validated as a whole.
+    Objects(Vec<Field>),
+}
+
+impl Field {
+    /// Its name in files and, with hyphens, as a flag.
+    pub fn key(&self) -> &str {
+        self.name.strip_suffix("_seconds").unwrap_or(&self.name)
+    }
+
+    /// Validates a value, and returns it as the server would report it. The error continues the name of the field.
+    pub fn stored(&self, value: &Value) -> Result<Value, String> {
+        (self.stored)(&self.name, value)
+    }
+
+    /// The value of a request that results in a reported one. In a request, null keeps a text and an empty text removes it.
+    pub fn requested(&self, reported: &Value) -> Value {
+        if reported.is_null() && matches!(self.kind, FieldKind::Text) { "".into() } else { reported.clone() }
+    }
+}
+
+fn fields_of<S: Spec>() -> Vec<Field> {
+    let settings = SchemaSettings::draft2020_12().for_serialize().with(|settings| settings.inline_subschemas = true);
+    let example = S::example();
+    let defaults = S::deserialize(&example).ok().and_then(|spec| spec.stored().ok()).expect("the example is valid");
+    let mut fields = properties(settings.into_generator().into_root_schema_for::<S>().as_value());
+    for field in &mut fields {
+        field.stored = stored_value::<S>;
+        field.is_required = example.get(&field.name).is_some();
+        if !field.is_required && !defaults[&field.name].is_null() {
+            field.default = defaults[&field.name].clone();
+            field.description.truncate(field.description.find(" Default: ").unwrap_or(usize::MAX));
+        }
+    }
+    fields
+}
+
+fn stored_value<S: Spec>(name: &str, value: &Value) -> Result<Value, String> {
+    let mut fields = S::example();
+    fields[name] = value.clone();
+    let stored = S::deserialize(&fields).map_err(|error| error.to_string())?.stored().map_err(|error| error.reason)?;
+    // The server does not report some fields, such as a password.
+    Ok(stored.get(name).unwrap_or(value).clone())
+}
+
+/// The fields of an object, in the order of their declaration.
+fn properties(schema: &Value) -> Vec<Field> {
+    let field = |(name, schema): (&String, &Value)| Field {
+        name: name.clone(),
+        description: schema["description"].as_str().unwrap_or_default().replace('\n', " "),
+        kind: kind(name, schema),
+        is_required: !has_type(schema, "null"),
+        default: Value::Null,
+        stored: |_, value| Ok(value.clone()),
+    };
+    let mut fields: Vec<Field> = schema["properties"].as_object().into_iter().flatten().map(field).collect();
+    // `properties` is sorted by name. `required` has every field that is always serialised, in the order of the struct.
+    let position = |field: &Field| schema["required"].as_array()?.iter().position(|name| *name == field.name);
+    fields.sort_by_key(|field| position(field).unwrap_or(usize::MAX));
+    fields
+}
+
+fn kind(name: &str, schema: &Value) -> FieldKind {
+    let names = enum_names(schema);
+    match ["boolean", "integer", "array"].into_iter().find(|name| has_type(schema, name)) {
+        Some("boolean") => FieldKind::Bool,
+        Some("integer") if name.ends_with("_seconds") => FieldKind::Seconds,
+        Some("integer") => FieldKind::Number,
+        Some(_) if has_type(&schema["items"], "object") => FieldKind::Objects(properties(&schema["items"])),
+        Some(_) => FieldKind::Texts,
+        None if names.is_empty() => FieldKind::Text,
+        None => FieldKind::OneOf(names),
+    }
+}
+
+fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
+    ["anyOf", "oneOf"].into_iter().filter_map(|key| schema[key].as_array()).flatten()
+}
+
+fn has_type(schema: &Value, name: &str) -> bool {
+    let types = &schema["type"];
+    types == name
+        || types.as_array().is_some_and(|types| types.contains(&json!(name)))
+        || alternatives(schema).any(|alternative| has_type(alternative, name))
+}
+
+fn enum_names(schema: &Value) -> Vec<String> {
+    let own = schema["enum"].as_array().into_iter().flatten().chain([&schema["const"]]);
+    own.filter_map(Value::as_str).map(str::to_owned).chain(alternatives(schema).flat_map(enum_names)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::FullUpstream;
+
+    fn setting(name: &str) -> &'static Field {
+        upstream_settings().find(|field| field.name == name).unwrap()
+    }
+
+    #[test]
+    fn a_field_has_the_default_of_the_domain_and_the_text_of_its_declaration() {
+        let field = setting("stale_if_error_seconds");
+        assert_eq!((field.key(), &field.default), ("stale_if_error", &json!(7 * 24 * 3600)));
+        assert_eq!(field.description, "How much longer a tag is served while the upstream fails.");
+        assert!(matches!(&setting("on_error").kind, FieldKind::OneOf(names) if names == &["stop", "next"]));
+        let FieldKind::Objects(rule) = &setting("rules").kind else { panic!("rules are objects") };
+        let rule: Vec<_> = rule.iter().map(|field| (field.name.as_str(), field.is_required)).collect();
+        assert_eq!(rule, [("effect", true), ("image", true), ("tag", false), ("instead", false), ("reason", false)]);
+    }
+
+    #[test]
+    fn a_value_is_validated_and_normalised_as_by_the_server() {
+        assert_eq!(setting("counterparts").stored(&json!(["a=b"])), Ok(json!(["a = b"])));
+        assert_eq!(setting("stands_for").stored(&json!("")), Ok(Value::Null));
+        assert!(setting("cache_validity_seconds").stored(&json!(-1)).unwrap_err().starts_with("must be 0 to"));
+    }
+
+    /// Otherwise `export` would leave the setting out, and `apply` would change it at every run.
+    #[test]
+    fn the_server_reports_every_setting_of_an_upstream() {
+        let reported = json!(FullUpstream::default());
+        for field in upstream_settings() {
+            assert!(reported.get(&field.name).is_some(), "`FullUpstream` lacks {}", field.name);
+        }
+    }
+
+    #[test]
+    fn every_field_has_a_description_and_a_valid_default() {
+        for field in [&UPSTREAM, &REGISTRY, &TOKEN, &CLEANUP_POLICY, &WARM_UP].into_iter().flat_map(|all| all.iter()) {
+            assert!(!field.description.is_empty(), "{}", field.name);
+            assert!(field.is_required || field.stored(&field.default).as_ref() == Ok(&field.default), "{}", field.name);
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Outgoing connections: one per address, opened on demand and kept alive.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use roadstead_proto::limits;
+use tokio::sync::watch;
+use tonic::transport::{Channel, Endpoint, Uri};
+use tower::ServiceExt as _;
+
+use crate::connection::Connection;
+use crate::identity::{Identity, MutualTls, ProcessRole};
+
+/// Opens connections: TCP in production, a simulated network in tests.
+#[async_trait::async_trait]
+pub trait Connect: Send + Sync + 'static {
+    /// Connects to `host:port`.
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>>;
+
+    /// Resolves `name` (`host:port`) to addresses. A simulated network has no DNS: each name is its own address.
+    async fn resolve(&self, name: &str) -> io::Result<Vec<String>> {
+        Ok(vec![name.to_owned()])
+    }
+}
+
+/// Opens TCP connections.
+#[derive(Debug, Clone)]
+struct Tcp(HttpConnector);
+
+impl Default for Tcp {
+    fn default() -> Self {
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        // Shared by the addresses of a name, so that one without an answer does not take all of it.
+        connector.set_connect_timeout(Some(limits::RPC_CONNECT_TIMEOUT));
+        Self(connector)
+    }
+}
+
+#[async_trait::async_trait]
+impl Connect for Tcp {
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
+        let uri = Uri::builder().scheme("http").authority(address).path_and_query("/").build();
+        let stream = self.0.clone().oneshot(uri.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
+        Ok(Box::new(stream.into_inner()))
+    }
+
+    async fn resolve(&self, name: &str) -> io::Result<Vec<String>> {
+        let mut addresses: Vec<_> = tokio::net::lookup_host(name).await?.map(|address| address.to_string()).collect();
+        addresses.sort();
+        addresses.dedup();
+        Ok(addresses)
+    }
+}
+
+/// The address is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("cannot connect to `{address}`: {reason}")]
+pub struct DialError {
+    address: String,
+    reason: String,
+}
+
+/// Opens and shares connections to nodes and gateways. Clones share the same connections.
+#[derive(Clone)]
+pub struct Dialer {
+    identity: Option<Identity>,
+    connect: Arc<dyn Connect>,
+    channels: Arc<Mutex<Channels>>,
+}
+
+struct Channels {
+    /// Its size is limited by the number of nodes and gateways that ever existed.
+    open: HashMap<(String, ProcessRole), Channel>,
+    identity: Option<watch::Receiver<Arc<MutualTls>>>,
+}
+
+impl Channels {
+    fn new(identity: Option<&Identity>) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self { open: HashMap::new(), identity: identity.map(Identity::changes) }))
+    }
+
+    /// Removes all channels after the certificates were replaced, so that new calls use the new ones. The old connections end with
+    /// their calls in progress, and are not needed any more when the other side stops trusting the old certificate.
+    fn renew(&mut self) {
+        if let Some(identity) = &mut self.identity
+            && identity.has_changed().unwrap_or_default()
+        {
+            identity.mark_unchanged();
+            self.open.clear();
+        }
+    }
+}
+
+impl std::fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Dialer").field("tls", &self.identity.is_some()).finish_non_exhaustive()
+    }
+}
+
+impl Dialer {
+    /// Connects with mutual TLS if there is an `identity`, otherwise in plain text.
+    pub fn new(identity: Option<Identity>) -> Self {
+        Self { channels: Channels::new(identity.as_ref()), identity, connect: Arc::new(Tcp::default()) }
+    }
+
+    /// Connects in plain text through `connect`.
+    pub fn through(connect: Arc<dyn Connect>) -> Self {
+        Self { identity: None, connect, channels: Channels::new(None) }
+    }
+
+    /// Replaces the transport by `connect`.
+    #[must_use]
+    pub fn with_connect(mut self, connect: Arc<dyn Connect>) -> Self {
+        self.connect = connect;
+        self
+    }
+
+    /// The certificates of this process.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.identity.as_ref()
+    }
+
+    /// The channel to `address` (`host:port`). The server's certificate has to prove `role`. The channel connects with the first
+    /// call, and reconnects after a failure, so an error here always concerns the address.
+    ///
+    /// # Errors
+    /// If the address is invalid.
+    pub fn channel(&self, address: &str, role: ProcessRole) -> Result<Channel, DialError> {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        channels.renew();
+        if let Some(channel) = channels.open.get(&(address.to_owned(), role)) {
+            return Ok(channel.clone());
+        }
+        let channel = self.open(address, role)?;
+        channels.open.insert((address.to_owned(), role), channel.clone());
+        Ok(channel)
+    }
+
+    /// Resolves `name` (`host:port`) to all addresses in DNS.
+    ///
+    /// # Errors
+    /// If the DNS lookup fails.
+    pub async fn resolve(&self, name: &str) -> io::Result<Vec<String>> {
+        self.connect.resolve(name).await
+    }
+
+    fn open(&self, address: &str, role: ProcessRole) -> Result<Channel, DialError> {
+        // TLS is below HTTP here, because the certificates can be replaced.
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|error| DialError { address: address.to_owned(), reason: error.to_string() })?
+            // One round trip for TCP, and one for TLS.
+            .connect_timeout(2 * limits::RPC_CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(limits::RPC_PING_EVERY)
+            .keep_alive_timeout(limits::RPC_PING_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(limits::RPC_STREAM_WINDOW)
+            .initial_connection_window_size(limits::RPC_CONNECTION_WINDOW);
+        let connect = Arc::clone(&self.connect);
+        let identity = self.identity.clone();
+        let connector = tower::service_fn(move |uri: Uri| {
+            let connect = Arc::clone(&connect);
+            let identity = identity.clone();
+            async move {
+                let address = uri.authority().map(|authority| authority.to_string()).unwrap_or_default();
+                let stream = connect.connect(&address).await?;
+                let stream = match &identity {
+                    Some(identity) => Box::new(identity.connect(stream, role).await?),
+                    None => stream,
+                };
+                Ok::<_, io::Error>(TokioIo::new(stream))
+            }
+        });
+        Ok(endpoint.connect_with_connector_lazy(connector))
+    }
+}

@@ -1,0 +1,305 @@
+//! Roles of processes, the certificates that prove them, and how long a connection may rely on them.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use roadstead_proto::certificate_expiry::{expiry, first_expiry};
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::time::Timestamp;
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls_pki_types::pem::{self, PemObject as _};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio::sync::watch;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_util::sync::CancellationToken;
+
+use crate::connection::{Connection, PeerConnection};
+
+/// How often the certificates of an open connection are verified, unless one expires earlier. Needed after a change of the clock.
+const VERIFY_EVERY: Duration = Duration::from_secs(60);
+/// The shortest pause between two verifications. An expired certificate that the verification does not need must not cause a loop.
+const VERIFY_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// How long calls in progress may take to finish when a server's certificate is no longer valid. New calls use other connections.
+const CALLS_FINISH_WITHIN: Duration = Duration::from_secs(3);
+
+/// The role of a process. Its certificate proves it by a DNS name that stands for the role, independent of the host name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ProcessRole {
+    /// A member of the raft group.
+    Node,
+    Gateway,
+    /// A user of the CLI.
+    Admin,
+}
+
+impl ProcessRole {
+    /// Every role.
+    pub const ALL: [Self; 3] = [Self::Node, Self::Gateway, Self::Admin];
+
+    /// The name in messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Gateway => "gateway",
+            Self::Admin => "admin",
+        }
+    }
+
+    /// The DNS name (subjectAltName) that proves the role.
+    pub fn host(self) -> &'static str {
+        match self {
+            Self::Node => "node.roadstead.internal",
+            Self::Gateway => "gateway.roadstead.internal",
+            Self::Admin => "admin.roadstead.internal",
+        }
+    }
+}
+
+impl fmt::Display for ProcessRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// The text is not a role.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unknown role `{0}`; expected node, gateway or admin")]
+pub struct ProcessRoleError(String);
+
+impl FromStr for ProcessRole {
+    type Err = ProcessRoleError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::ALL.into_iter().find(|role| role.name() == text).ok_or_else(|| ProcessRoleError(text.to_owned()))
+    }
+}
+
+/// The certificates of a process for mutual TLS, as PEM.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IdentityPem {
+    /// The certificate authorities that sign the certificates of all processes.
+    pub authority: String,
+    /// This process's certificate, with any intermediate certificates.
+    pub certificate: String,
+    /// The certificate's private key.
+    pub key: Secret,
+}
+
+/// The certificates cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    #[error("no readable PEM certificate or key: {0}")]
+    Pem(#[from] pem::Error),
+    #[error("there is no certificate")]
+    Missing,
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+    #[error("the certificate authority cannot be used: {0}")]
+    Authority(#[from] VerifierBuilderError),
+    #[error("the validity of the certificate cannot be read")]
+    Validity,
+}
+
+/// The certificates of a process for mutual TLS. Clones share them. After [`Identity::replace`], new connections use the new
+/// certificates, and the other side of each open connection is verified again: the connection ends if none of the new authorities
+/// has signed its certificate. It also ends when that certificate expires.
+#[derive(Clone)]
+pub struct Identity(Arc<watch::Sender<Arc<MutualTls>>>);
+
+pub(super) struct MutualTls {
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    clients: Arc<dyn ClientCertVerifier>,
+    servers: Arc<WebPkiServerVerifier>,
+    expires_at: Timestamp,
+    authority_expires_at: Option<Timestamp>,
+}
+
+impl fmt::Debug for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Identity").field("expires_at", &self.expires_at()).finish_non_exhaustive()
+    }
+}
+
+impl Identity {
+    /// # Errors
+    /// If a text is no PEM, or the key does not belong to the certificate.
+    pub fn new(pem: &IdentityPem) -> Result<Self, CertificateError> {
+        Ok(Self(Arc::new(watch::Sender::new(Arc::new(MutualTls::new(pem)?)))))
+    }
+
+    /// Uses other certificates.
+    ///
+    /// # Errors
+    /// As [`Identity::new`]. The previous certificates stay in use.
+    pub fn replace(&self, pem: &IdentityPem) -> Result<(), CertificateError> {
+        self.0.send_replace(Arc::new(MutualTls::new(pem)?));
+        Ok(())
+    }
+
+    /// When the certificate of this process expires, or one of its intermediate certificates.
+    pub fn expires_at(&self) -> Timestamp {
+        self.0.borrow().expires_at
+    }
+
+    /// When the first of the trusted authorities expires.
+    pub fn authority_expires_at(&self) -> Option<Timestamp> {
+        self.0.borrow().authority_expires_at
+    }
+
+    /// When the first of all these certificates expires.
+    pub fn renew_before(&self) -> Timestamp {
+        self.authority_expires_at().into_iter().fold(self.expires_at(), Timestamp::min)
+    }
+
+    /// Notifies of [`Identity::replace`].
+    pub(super) fn changes(&self) -> watch::Receiver<Arc<MutualTls>> {
+        self.0.subscribe()
+    }
+
+    /// The server's side of a TLS handshake. The client has to prove that it belongs to the same authority. Cancelling `close` ends
+    /// the connection.
+    pub(super) async fn accept(
+        &self,
+        stream: Box<dyn Connection>,
+        close: CancellationToken,
+    ) -> io::Result<PeerConnection> {
+        let mut changes = self.changes();
+        let config = Arc::clone(&changes.borrow_and_update().server);
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        let peer = Peer::new(stream.get_ref().1.peer_certificates(), None);
+        let certificate = peer.chain.first().cloned();
+        let identity = self.clone();
+        let end = async move {
+            tokio::select! {
+                () = close.cancelled() => {}
+                () = identity.distrusts(peer, changes) => {}
+            }
+        };
+        Ok(PeerConnection::new(Box::new(stream), certificate, end))
+    }
+
+    /// The client's side of a TLS handshake. The server has to prove its role.
+    pub(super) async fn connect(&self, stream: Box<dyn Connection>, role: ProcessRole) -> io::Result<PeerConnection> {
+        let mut changes = self.changes();
+        let config = Arc::clone(&changes.borrow_and_update().client);
+        let name = ServerName::try_from(role.host()).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(config).connect(name.clone(), stream).await?;
+        let peer = Peer::new(stream.get_ref().1.peer_certificates(), Some(name));
+        let certificate = peer.chain.first().cloned();
+        let identity = self.clone();
+        let end = async move {
+            identity.distrusts(peer, changes).await;
+            tokio::time::sleep(CALLS_FINISH_WITHIN).await;
+        };
+        Ok(PeerConnection::new(Box::new(stream), certificate, end))
+    }
+
+    /// Returns when the certificates of `peer` are no longer valid. `self` keeps `changes` open.
+    async fn distrusts(&self, peer: Peer, mut changes: watch::Receiver<Arc<MutualTls>>) {
+        loop {
+            let remaining = peer.expires_at.since(SystemClock.now());
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(remaining.clamp(VERIFY_PAUSE_MIN, VERIFY_EVERY)) => {}
+            }
+            if !peer.is_trusted_by(&changes.borrow_and_update()) {
+                return;
+            }
+        }
+    }
+}
+
+/// The other side of an open connection.
+struct Peer {
+    /// Its certificate, followed by the intermediate ones.
+    chain: Vec<CertificateDer<'static>>,
+    /// When the first of them expires.
+    expires_at: Timestamp,
+    /// The name that a server has to prove; `None` for a client, whose role is checked for each call.
+    server: Option<ServerName<'static>>,
+}
+
+impl Peer {
+    fn new(chain: Option<&[CertificateDer<'static>]>, server: Option<ServerName<'static>>) -> Self {
+        let chain = chain.unwrap_or_default().to_vec();
+        let expires_at = first_expiry(&chain).unwrap_or_default();
+        Self { chain, expires_at, server }
+    }
+
+    fn is_trusted_by(&self, tls: &MutualTls) -> bool {
+        let Some((certificate, intermediates)) = self.chain.split_first() else { return false };
+        let now = UnixTime::now();
+        match &self.server {
+            Some(name) => tls.servers.verify_server_cert(certificate, intermediates, name, &[], now).is_ok(),
+            None => tls.clients.verify_client_cert(certificate, intermediates, now).is_ok(),
+        }
+    }
+}
+
+impl MutualTls {
+    fn new(pem: &IdentityPem) -> Result<Self, CertificateError> {
+        let mut authorities = RootCertStore::empty();
+        let trusted = CertificateDer::pem_slice_iter(pem.authority.as_bytes()).collect::<Result<Vec<_>, _>>()?;
+        let authority_expires_at = first_expiry(&trusted);
+        for authority in trusted {
+            authorities.add(authority)?;
+        }
+        let authorities = Arc::new(authorities);
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let CertifiedKey { chain, key, expires_at } = CertifiedKey::from_pem(&pem.certificate, &pem.key)?;
+        let clients =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities), Arc::clone(&provider)).build()?;
+        let servers = WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build()?;
+        let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(Arc::clone(&clients))
+            .with_single_cert(chain.clone(), key.clone_key())?;
+        let mut client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_webpki_verifier(Arc::clone(&servers))
+            .with_client_auth_cert(chain, key)?;
+        // A resumed session does not verify certificates again, so it could begin after they have expired.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+        client.resumption = Resumption::disabled();
+        server.alpn_protocols = vec![b"h2".to_vec()];
+        client.alpn_protocols.clone_from(&server.alpn_protocols);
+        Ok(Self {
+            server: Arc::new(server),
+            client: Arc::new(client),
+            clients,
+            servers,
+            expires_at,
+            authority_expires_at,
+        })
+    }
+}
+
+/// A certificate with its private key.
+#[derive(Debug)]
+pub struct CertifiedKey {
+    /// The certificate, followed by its intermediate certificates.
+    pub chain: Vec<CertificateDer<'static>>,
+    pub key: PrivateKeyDer<'static>,
+    /// When the first certificate of the chain expires.
+    pub expires_at: Timestamp,
+}
+
+impl CertifiedKey {
+    /// # Errors
+    /// If a text is no PEM.
+    pub fn from_pem(certificate: &str, key: &Secret) -> Result<Self, CertificateError> {
+        let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
+        let leaf = expiry(chain.first().ok_or(CertificateError::Missing)?).ok_or(CertificateError::Validity)?;
+        let expires_at = first_expiry(&chain).unwrap_or(leaf);
+        Ok(Self { chain, key: PrivateKeyDer::from_pem_slice(key.expose().as_bytes())?, expires_at })
+    }
+}

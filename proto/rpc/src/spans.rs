@@ -1,0 +1,44 @@
+//! Spans of gRPC calls, and the trace context in their metadata.
+
+use roadstead_proto::trace::{Span, SpanKind, TRACEPARENT, Trace, TraceContext};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Status};
+
+fn described(mut span: Span, method: &'static str) -> Span {
+    span.text("rpc.system.name", "grpc");
+    span.text("rpc.method", method);
+    span
+}
+
+/// Begins the span of a call. `method` includes the package and the service.
+pub fn client_span(method: &'static str) -> Span {
+    described(Span::begin(SpanKind::Client, || method.to_owned()), method)
+}
+
+/// A request that continues the trace of `context`.
+pub fn traced_request<T>(message: T, context: Option<TraceContext>) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(value) = context.and_then(|context| context.to_string().parse().ok()) {
+        request.metadata_mut().insert(TRACEPARENT, value);
+    }
+    request
+}
+
+/// The trace that a call continues, if any.
+pub fn trace_of(metadata: &MetadataMap) -> Option<Trace> {
+    Trace::of_call(metadata.get(TRACEPARENT)?.to_str().ok()?.parse().ok()?)
+}
+
+/// Answers a call within its trace.
+pub async fn served<T>(
+    trace: Option<Trace>,
+    method: &'static str,
+    answer: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let Some(trace) = trace else { return answer.await };
+    let result = trace.run(answer).await;
+    // The span of the caller shows a failure, and is kept with its request.
+    let span = described(trace.end(false, || method.to_owned()), method);
+    span.end(result.as_ref().err().map(|status| status.code().description()));
+    result
+}

@@ -1,0 +1,316 @@
+//! Sign-in without a Roadstead token: CI jobs and workloads, identified by the claims of their identity provider.
+
+use std::fmt;
+use std::str::FromStr;
+
+use url::Url;
+
+use super::registry::{ClaimRuleId, GroupId, IdentityProviderId};
+use super::token::Role;
+use crate::epoch::Revision;
+use crate::image::pattern::{Pattern, Specificity};
+use crate::limits;
+use crate::text::DisplayName;
+use crate::time::Timestamp;
+
+/// Most project rules of the GitLab instance. Each is evaluated when a job signs in.
+const PROJECT_RULES_MAX: usize = 1000;
+
+/// An http or https URL without credentials and fragment. The text is kept as written, because issuers are compared byte for
+/// byte.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct WebUrl(String);
+
+/// The text is not a valid [`WebUrl`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "must be an http or https URL without credentials and fragment, with at most {} characters",
+    limits::WEB_URL_MAX
+)]
+pub struct WebUrlError;
+
+impl WebUrl {
+    /// The URL as written.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for WebUrl {
+    type Err = WebUrlError;
+
+    fn from_str(text: &str) -> Result<Self, WebUrlError> {
+        // The URL standard corrects these characters silently: the address that is called would differ from the one that is
+        // displayed.
+        let would_be_normalised = text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '\\');
+        if would_be_normalised
+            || text.len() > limits::WEB_URL_MAX
+            || !(text.starts_with("http://") || text.starts_with("https://"))
+        {
+            return Err(WebUrlError);
+        }
+        let url = Url::parse(text).map_err(|_| WebUrlError)?;
+        let has_credentials = !url.username().is_empty() || url.password().is_some();
+        let has_host = url.host_str().is_some_and(|host| !host.is_empty());
+        if has_credentials || url.fragment().is_some() || !has_host || text.contains(":///") {
+            return Err(WebUrlError);
+        }
+        Ok(Self(text.to_owned()))
+    }
+}
+
+impl fmt::Display for WebUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl fmt::Debug for WebUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+/// The kind of provider, which determines the claims it is known to send.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ProviderKind {
+    /// Any OpenID Connect provider.
+    Generic,
+    GitLab,
+    GitHub,
+    /// Service accounts of a Kubernetes cluster.
+    Kubernetes,
+}
+
+/// Where a provider publishes its signing keys.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Jwks {
+    /// At the URL named by the issuer's `/.well-known/openid-configuration`.
+    Discovery,
+    /// At this URL.
+    Url(WebUrl),
+}
+
+/// The configurable settings of an identity provider.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProviderSettings {
+    /// Unique.
+    pub name: DisplayName,
+    pub kind: ProviderKind,
+    /// The expected `iss` claim, compared byte for byte.
+    pub issuer: WebUrl,
+    /// The expected `aud` claim, which marks a token as issued for Roadstead.
+    pub audience: DisplayName,
+    pub jwks: Jwks,
+}
+
+/// An OpenID Connect identity provider.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IdentityProvider {
+    pub id: IdentityProviderId,
+    pub settings: ProviderSettings,
+    /// When it was created.
+    pub created_at: Timestamp,
+    /// When its settings last changed.
+    pub updated_at: Timestamp,
+}
+
+/// A claim and its required value.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Claim {
+    pub name: DisplayName,
+    /// The pattern that its value has to match.
+    pub value: Pattern,
+}
+
+/// The claims that a token must have, all of them. Never empty: any account of a public provider could sign in.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Claims(Vec<Claim>);
+
+/// There are no claims, or more than [`limits::CLAIMS_PER_RULE_MAX`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("must be 1 to {} claims", limits::CLAIMS_PER_RULE_MAX)]
+pub struct ClaimsError;
+
+impl Claims {
+    /// Checks the number of claims.
+    ///
+    /// # Errors
+    /// If there are none or too many.
+    pub fn new(claims: Vec<Claim>) -> Result<Self, ClaimsError> {
+        if (1..=limits::CLAIMS_PER_RULE_MAX).contains(&claims.len()) { Ok(Self(claims)) } else { Err(ClaimsError) }
+    }
+
+    /// The claims, in the given order.
+    pub fn as_slice(&self) -> &[Claim] {
+        &self.0
+    }
+
+    /// How narrow the claims are: the greater, the narrower. The number of claims is compared first, then the narrowness of the
+    /// patterns. Claims that match a subset of the tokens that others match are never ranked below those: they cover every claim
+    /// that the others name, with patterns that are no wider.
+    pub fn specificity(&self) -> (usize, Specificity) {
+        (self.0.len(), self.0.iter().map(|claim| claim.value.specificity()).sum())
+    }
+}
+
+/// The configurable settings of a claim rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClaimRuleSettings {
+    /// The provider whose tokens the rule applies to.
+    pub provider: IdentityProviderId,
+    /// The claims that a token must have.
+    pub claims: Claims,
+    /// The group of the principals that match.
+    pub group: GroupId,
+    /// Their role in the group.
+    pub role: Role,
+}
+
+/// Maps tokens of an identity provider to a group and role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClaimRule {
+    pub id: ClaimRuleId,
+    pub settings: ClaimRuleSettings,
+    /// The last change of what a job or person has to prove: the claims, or the provider's issuer, audience or keys.
+    pub admission: Revision,
+    /// When it was created.
+    pub created_at: Timestamp,
+    /// When its settings last changed.
+    pub updated_at: Timestamp,
+}
+
+/// Maps projects of the GitLab instance to a group and role.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct ProjectRule {
+    /// Project paths, such as `platform/**`.
+    pub project: Pattern,
+    /// The group of the projects' jobs.
+    pub group: GroupId,
+    /// The role of the jobs in the group.
+    pub role: Role,
+}
+
+/// The rules of the GitLab instance, at most [`PROJECT_RULES_MAX`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct ProjectRules(Vec<ProjectRule>);
+
+/// There are more than [`PROJECT_RULES_MAX`] rules.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("are more than {}", PROJECT_RULES_MAX)]
+pub struct ProjectRulesError;
+
+impl ProjectRules {
+    /// Checks the number of rules.
+    ///
+    /// # Errors
+    /// If there are too many.
+    pub fn new(rules: Vec<ProjectRule>) -> Result<Self, ProjectRulesError> {
+        if rules.len() > PROJECT_RULES_MAX { Err(ProjectRulesError) } else { Ok(Self(rules)) }
+    }
+
+    /// The rules, in the given order.
+    pub fn as_slice(&self) -> &[ProjectRule] {
+        &self.0
+    }
+
+    /// The rule for a project: the narrowest one that matches, or the first of equally narrow ones.
+    pub fn of(&self, project: &str) -> Option<&ProjectRule> {
+        let matching = self.0.iter().rev().filter(|rule| rule.project.matches(project));
+        matching.max_by_key(|rule| rule.project.specificity())
+    }
+}
+
+/// The GitLab instance whose job tokens are accepted. Its address is always the configured one, never taken from a token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GitLabInstance {
+    pub url: WebUrl,
+    /// Groups and roles of its projects.
+    pub rules: ProjectRules,
+    /// The last change of the URL.
+    pub admission: Revision,
+    /// When it last changed.
+    pub updated_at: Timestamp,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_web_url_is_absolute_and_has_no_credentials() {
+        for text in [
+            "https://gitlab.example",
+            "https://token.actions.githubusercontent.com",
+            "https://kubernetes.default.svc.cluster.local",
+            "http://127.0.0.1:8080/issuer/",
+            "https://host/keys?format=jwks",
+        ] {
+            assert_eq!(text.parse::<WebUrl>().map(|url| url.as_str().to_owned()), Ok(text.to_owned()));
+        }
+        let long = format!("https://host/{}", "a".repeat(limits::WEB_URL_MAX));
+        for text in [
+            "",
+            "gitlab.example",
+            "ftp://host",
+            "https://",
+            "https://u:p@host",
+            "https://u@host",
+            "https://host#x",
+            "https:///host",
+            "https://ho st",
+            "https:\\\\host",
+            " https://host",
+            &long,
+        ] {
+            assert_eq!(text.parse::<WebUrl>(), Err(WebUrlError), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_rule_has_at_least_one_claim() {
+        let claim = Claim { name: "sub".parse().unwrap(), value: "repo:org/*".parse().unwrap() };
+        assert_eq!(Claims::new(vec![]), Err(ClaimsError));
+        assert!(Claims::new(vec![claim.clone(); limits::CLAIMS_PER_RULE_MAX]).is_ok());
+        assert_eq!(Claims::new(vec![claim; limits::CLAIMS_PER_RULE_MAX + 1]), Err(ClaimsError));
+    }
+
+    #[test]
+    fn specificity_compares_the_number_of_claims_before_their_patterns() {
+        let specificity = |texts: &[&str]| {
+            let claim = |text: &&str| Claim { name: "sub".parse().unwrap(), value: text.parse().unwrap() };
+            Claims::new(texts.iter().map(claim).collect()).unwrap().specificity()
+        };
+        for ordered in [
+            &[&["**"][..], &["a/**"], &["a/*"], &["a/b"], &["**", "**"], &["a/b", "*"]][..],
+            &[&["a/**", "b/**"], &["a/*", "b/**"], &["a/*", "b/*"], &["a/x", "b/*"]],
+        ] {
+            for pair in ordered.windows(2) {
+                assert!(specificity(pair[0]) < specificity(pair[1]), "{pair:?}");
+            }
+        }
+        assert_eq!(specificity(&["a/*", "b"]), specificity(&["b", "a/*"]), "the order of the claims has no effect");
+    }
+
+    #[test]
+    fn the_narrowest_rule_applies_to_a_project() {
+        let rule = |project: &str, group| ProjectRule {
+            project: project.parse().unwrap(),
+            group: GroupId(group),
+            role: Role::Reader,
+        };
+        let rules = ["platform/**", "platform/*", "platform/ci", "platform/ci"];
+        let rules = ProjectRules::new((1..).zip(rules).map(|(group, text)| rule(text, group)).collect()).unwrap();
+        for (project, group) in [
+            ("platform/ci", Some(3)),
+            ("platform/web", Some(2)),
+            ("platform/a/b", Some(1)),
+            ("platform", None),
+            ("other/ci", None),
+        ] {
+            assert_eq!(rules.of(project).map(|rule| rule.group.0), group, "{project}");
+        }
+        let many = vec![rule("a", 1); PROJECT_RULES_MAX + 1];
+        assert_eq!(ProjectRules::new(many), Err(ProjectRulesError));
+    }
+}

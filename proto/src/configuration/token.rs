@@ -1,0 +1,73 @@
+//! Access tokens, roles and signing keys.
+
+use sha2::{Digest as _, Sha256};
+
+use super::registry::{GroupId, SigningKeyId, TokenId};
+use super::secret::SealedSecret;
+use crate::time::Timestamp;
+
+/// Prefix of every token, so that secret scanners recognise a leaked one.
+pub const TOKEN_PREFIX: &str = "rst_";
+
+/// Name of the admin token, which belongs to the first group.
+pub const ADMIN_TOKEN_NAME: &str = "admin";
+
+/// SHA-256 of a token. Tokens have 256 random bits, so that a plain hash is secure, and it costs nothing per pull.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TokenHash(pub [u8; 32]);
+
+impl TokenHash {
+    /// The hash of a presented token.
+    pub fn of(token: &str) -> Self {
+        Self(Sha256::digest(token.as_bytes()).into())
+    }
+}
+
+/// The permissions of a token; each role includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Role {
+    /// Pulls, lists and reads.
+    Reader,
+    /// Creates, changes and deletes in its group.
+    Maintainer,
+    /// Everything, in every group.
+    Admin,
+}
+
+/// The record of an access token. The token itself is not stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Token {
+    pub id: TokenId,
+    pub name: String,
+    pub hash: TokenHash,
+    /// The group that it is limited to; ignored for admins.
+    pub group: GroupId,
+    pub role: Role,
+    /// When it was issued.
+    pub created_at: Timestamp,
+    /// When it expires; `None` means never.
+    pub expires_at: Option<Timestamp>,
+}
+
+/// A token's use since the last report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TokenUse {
+    pub token: TokenId,
+    /// When it was last used.
+    pub used_at: Timestamp,
+}
+
+/// An Ed25519 key pair that signs issued JWTs. Every gateway has all of them, because one gateway verifies what another one
+/// signed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SigningKey {
+    /// The `kid` of the JWTs that it signs.
+    pub id: SigningKeyId,
+    /// The private key; only gateways can decrypt it.
+    pub sealed: SealedSecret,
+    pub public: [u8; 32],
+    /// When it was added. The newest key that is not retired signs.
+    pub created_at: Timestamp,
+    /// Since when it no longer signs. JWTs that it signed before are valid until they expire.
+    pub retired_at: Option<Timestamp>,
+}

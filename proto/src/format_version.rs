@@ -1,0 +1,28 @@
+//! The one version of everything that is stored: the files of a node, snapshots, and the names of objects in a bucket.
+
+/// The version that this release writes and reads. It rises with each change that the release before cannot read.
+pub const FORMAT_VERSION: u32 = 2;
+
+/// Stored data has another version than [`FORMAT_VERSION`]. It is refused before anything is written to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("it has format {found}, and this release reads only format {FORMAT_VERSION}; nothing in it was changed. {}", self.advice())]
+pub struct OtherFormat {
+    /// The version of the data.
+    pub found: u32,
+}
+
+impl OtherFormat {
+    /// Fails unless `found` is the version of this release.
+    pub fn check(found: u32) -> Result<(), Self> {
+        if found == FORMAT_VERSION { Ok(()) } else { Err(Self { found }) }
+    }
+
+    fn advice(self) -> &'static str {
+        if self.found > FORMAT_VERSION {
+            "A newer release wrote it: upgrade this one"
+        } else {
+            "A build from before release 0.1 wrote it: start with an empty data directory and an empty bucket. To keep the \
+             configuration, run `roadstead export` with that build and `roadstead apply` with this one"
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The `image` parameter of the audit log and of the statistics.
+
+use std::str::FromStr;
+
+use super::pattern::{Pattern, PatternError};
+
+/// Selects images.
+///
+/// - With a `*`: a pattern of the repository's name, or of the whole `repository:tag` or `repository@digest`.
+/// - With a `:`: the end of the whole, starting after a `/`. `python:3.11` matches `library/python:3.11`, and not
+///   `python:3.11-slim`.
+/// - Otherwise: a substring of the whole, ignoring case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageFilter {
+    text: String,
+    kind: ImageFilterKind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum ImageFilterKind {
+    Pattern(Pattern),
+    Suffix,
+    /// In lower case.
+    Substring(String),
+}
+
+impl ImageFilter {
+    /// The filter as written.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Whether an image matches; `suffix` is the text after the repository name: `:<tag>`, `@<digest>` or nothing.
+    pub fn matches(&self, repository: &str, suffix: &str) -> bool {
+        match &self.kind {
+            ImageFilterKind::Pattern(pattern) => {
+                let mut names = [Some(repository), repository.strip_prefix("library/")].into_iter().flatten();
+                names.any(|name| pattern.matches(name) || pattern.matches(&format!("{name}{suffix}")))
+            }
+            ImageFilterKind::Suffix => {
+                let reference = format!("{repository}{suffix}");
+                let before = reference.strip_suffix(&self.text);
+                before.is_some_and(|before| before.is_empty() || before.ends_with(['/', '@']))
+            }
+            ImageFilterKind::Substring(text) => format!("{repository}{suffix}").to_ascii_lowercase().contains(text),
+        }
+    }
+}
+
+impl FromStr for ImageFilter {
+    type Err = PatternError;
+
+    fn from_str(text: &str) -> Result<Self, PatternError> {
+        // Parsed as a pattern in any case, so that the same limits apply to every filter.
+        let pattern: Pattern = text.parse()?;
+        let kind = if text.contains('*') {
+            ImageFilterKind::Pattern(pattern)
+        } else if text.contains(':') {
+            ImageFilterKind::Suffix
+        } else {
+            ImageFilterKind::Substring(text.to_ascii_lowercase())
+        };
+        Ok(Self { text: text.to_owned(), kind })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_is_a_pattern_a_suffix_or_a_substring() {
+        for (filter, repository, suffix, matches) in [
+            ("python", "library/python", ":3.11", true),
+            ("PyTh", "library/python", "", true),
+            ("3.1", "library/python", ":3.11", true),
+            ("ruby", "library/python", ":3.11", false),
+            ("library/python:3.11", "library/python", ":3.11", true),
+            ("python:3.11", "library/python", ":3.11", true),
+            ("python:3.11", "library/python", ":3.11-slim", false),
+            ("python:3.11", "library/cpython", ":3.11", false),
+            ("python:3.11", "library/python", "", false),
+            ("sha256:ab", "library/python", "@sha256:ab", true),
+            ("library/*", "library/python", ":3.11", true),
+            ("library/*", "other/python", ":3.11", false),
+            ("*/python:3.*", "library/python", ":3.11", true),
+            ("*/python:3.*", "library/python", ":2.7", false),
+            ("**@sha256:*", "library/python", "@sha256:ab", true),
+        ] {
+            let parsed: ImageFilter = filter.parse().unwrap();
+            assert_eq!(parsed.matches(repository, suffix), matches, "{filter} {repository}{suffix}");
+            assert_eq!(parsed.as_str(), filter);
+        }
+        for text in ["", "a***", "a\nb"] {
+            assert!(text.parse::<ImageFilter>().is_err(), "{text:?}");
+        }
+    }
+}

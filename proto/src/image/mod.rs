@@ -1,0 +1,9 @@
+//! The names and types of images and their parts, as the OCI specifications define them, and patterns for such names.
+
+pub mod digest;
+pub mod filter;
+pub mod media_type;
+pub mod name;
+pub mod namespace;
+pub mod pattern;
+pub mod reference;

@@ -1,0 +1,116 @@
+//! The name of a registry, as in image references and in the parameter `ns` of mirror requests.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use url::Url;
+
+use crate::limits;
+
+/// Names of Docker Hub in image references and in the configuration of container engines.
+const DOCKER_HUB: [&str; 3] = ["docker.io", "index.docker.io", "registry-1.docker.io"];
+
+/// The name of a registry: `docker.io`, `registry.example:5000`. It has visible ASCII characters in lower case only.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Namespace(Arc<str>);
+
+/// The text is not a valid [`Namespace`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("is not a registry name: expected a host such as docker.io, optionally with a port")]
+pub struct NamespaceError;
+
+impl Namespace {
+    /// `docker.io`.
+    pub fn docker_hub() -> Self {
+        Self(DOCKER_HUB[0].into())
+    }
+
+    /// Parses a text that container engines take for a host at the start of an image name: it has a dot or a port, or is `localhost`.
+    ///
+    /// # Errors
+    /// For any other text.
+    pub fn host(text: &str) -> Result<Self, NamespaceError> {
+        if text.contains(['.', ':']) || text == "localhost" { text.parse() } else { Err(NamespaceError) }
+    }
+
+    /// Parses the host of a setting, which an empty text removes.
+    ///
+    /// # Errors
+    /// If the text is no host.
+    pub fn optional(text: &str) -> Result<Option<Self>, NamespaceError> {
+        (!text.is_empty()).then(|| text.parse()).transpose()
+    }
+
+    /// Whether a URL has this host, and this port if there is one.
+    pub fn is_host_of(&self, url: &Url) -> bool {
+        let host = url.host_str().unwrap_or_default();
+        *self.0 == *host || *self.0 == format!("{host}:{}", url.port_or_known_default().unwrap_or_default())
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether this is a name of Docker Hub.
+    pub fn is_docker_hub(&self) -> bool {
+        DOCKER_HUB.contains(&self.as_str())
+    }
+
+    /// Whether both name the same registry.
+    pub fn is_same_registry(&self, other: &Self) -> bool {
+        self == other || self.is_docker_hub() && other.is_docker_hub()
+    }
+
+    /// All names of this registry.
+    pub fn aliases(self) -> Vec<Self> {
+        if self.is_docker_hub() { DOCKER_HUB.iter().map(|name| Self((*name).into())).collect() } else { vec![self] }
+    }
+}
+
+impl FromStr for Namespace {
+    type Err = NamespaceError;
+
+    fn from_str(text: &str) -> Result<Self, NamespaceError> {
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
+        let valid = (1..=limits::NAME_MAX).contains(&text.len()) && text.bytes().all(allowed);
+        if valid { Ok(Self(text.to_ascii_lowercase().into())) } else { Err(NamespaceError) }
+    }
+}
+
+impl fmt::Display for Namespace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn host_names_are_valid_namespaces() {
+        for text in ["docker.io", "localhost:5000", "[::1]:5000", "127.0.0.1", "Registry.Example", "localhost"] {
+            assert!(Namespace::host(text).is_ok(), "{text}");
+        }
+        for text in ["", "a/b", "a b", "http://a", "ä.io", "a\r\nb", &"a".repeat(256)] {
+            assert_eq!(text.parse::<Namespace>(), Err(NamespaceError), "{text}");
+        }
+        assert_eq!(Namespace::host("hub"), Err(NamespaceError));
+        assert_eq!("Docker.IO".parse::<Namespace>().unwrap().as_str(), "docker.io");
+    }
+
+    proptest! {
+        /// Every text that parses is valid in a header and in a query, and does not depend on upper or lower case.
+        #[test]
+        fn a_namespace_is_a_valid_header_value(text in "[a-zA-Z0-9.:\\[\\]-]{0,20}|[ -~]{0,9}|\\PC{0,9}|[a.]{253,258}") {
+            let Ok(namespace) = text.parse::<Namespace>() else { return Ok(()) };
+            prop_assert_eq!(namespace.as_str(), text.to_lowercase());
+            prop_assert!(text.bytes().all(|byte| byte.is_ascii_graphic()));
+            prop_assert_eq!(namespace.as_str().parse(), Ok(namespace.clone()));
+            prop_assert!(!text.contains(['/', '&', '=', '+', '%', '<', '>', '"']));
+        }
+    }
+}

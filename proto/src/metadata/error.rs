@@ -1,0 +1,49 @@
+//! Why a call to the metadata failed.
+
+use crate::error::ErrorCode;
+use crate::metadata::refusal::Refusal;
+
+/// Why a call to the metadata failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MetaError {
+    /// The state machine refused the command. Nothing changed.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// This member is not the leader. Nothing was done.
+    #[error("this node is not the raft leader; the leader is {}", leader.as_deref().unwrap_or("unknown"))]
+    NotLeader {
+        /// The leader's address, if known.
+        leader: Option<String>,
+    },
+    /// No response. A write may have happened.
+    #[error("the metadata is unavailable: {0}")]
+    Unavailable(String),
+    /// The requested changes were compacted. Read the configuration again and clear all caches of metadata.
+    #[error("the changes after this revision were compacted; read the configuration again")]
+    Compacted,
+    /// Stored data is damaged, or a response has the wrong form.
+    #[error("the metadata is damaged: {0}")]
+    Damaged(String),
+}
+
+impl MetaError {
+    /// The error without addresses of nodes, for records that maintainers can read.
+    pub fn without_addresses(&self) -> String {
+        match self {
+            Self::Refused(refusal) => refusal.to_string(),
+            Self::NotLeader { .. } | Self::Unavailable(_) => "the metadata is unavailable".to_owned(),
+            Self::Compacted | Self::Damaged(_) => "the metadata failed; the gateway's log has the cause".to_owned(),
+        }
+    }
+
+    /// The code that callers decide by.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Refused(refusal) => refusal.code(),
+            Self::Compacted => ErrorCode::FailedPrecondition,
+            Self::NotLeader { .. } => ErrorCode::NotLeader,
+            Self::Unavailable(_) => ErrorCode::Unavailable,
+            Self::Damaged(_) => ErrorCode::DataLoss,
+        }
+    }
+}

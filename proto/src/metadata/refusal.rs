@@ -1,0 +1,227 @@
+//! The reasons for which the state machine refuses a command.
+
+use crate::configuration::registry::{
+    ClaimRuleId, GroupId, IdentityProviderId, LinkId, RegistryId, SigningKeyId, TokenId, UpstreamId,
+};
+use crate::error::ErrorCode;
+
+/// Why a command was refused. The state is unchanged.
+///
+/// If the reason concerns a field of the request ([`Refusal::field`]), the text continues the field's name, as the management
+/// contract requires: `name` "has already been taken".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The upstream does not exist.
+    #[error("upstream {0} does not exist")]
+    NoUpstream(UpstreamId),
+    /// The group does not exist.
+    #[error("group {0} does not exist")]
+    NoGroup(GroupId),
+    /// No group has this path.
+    #[error("the group does not exist")]
+    NoGroupPath,
+    /// The registry does not exist.
+    #[error("registry {0} does not exist")]
+    NoRegistry(RegistryId),
+    /// The link does not exist.
+    #[error("link {0} does not exist")]
+    NoLink(LinkId),
+    /// The token does not exist.
+    #[error("token {0} does not exist")]
+    NoToken(TokenId),
+    /// The signing key does not exist.
+    #[error("signing key {0} does not exist")]
+    NoSigningKey(SigningKeyId),
+    /// The group has no cleanup policy.
+    #[error("group {0} has no cleanup policy")]
+    NoCleanupPolicy(GroupId),
+    /// The identity provider does not exist.
+    #[error("identity provider {0} does not exist")]
+    NoIdentityProvider(IdentityProviderId),
+    /// The claim rule does not exist.
+    #[error("claim rule {0} does not exist")]
+    NoClaimRule(ClaimRuleId),
+    /// The upstream belongs to another group than the registry. The response must not reveal that it exists.
+    #[error("upstream {0} belongs to another group")]
+    OtherGroup(UpstreamId),
+    /// Clients without a token could pull from an upstream of another group.
+    #[error(
+        "lets clients without a token pull every image of upstream {0}, which belongs to another group, with the password that is \
+         stored for it; an admin can allow that with open_shared_upstreams"
+    )]
+    OpensSharedUpstream(UpstreamId),
+    /// Clients without a token could pull what a new address or account of the upstream gives access to.
+    #[error(
+        "clients without a token pull from this upstream through registry {0} of another group, and could pull everything that \
+         the new address or account gives access to; an admin has to set anonymous_pull of that registry to false first, or \
+         remove the upstream from it"
+    )]
+    OpenElsewhere(RegistryId),
+    /// The name is already used in the group.
+    #[error("has already been taken")]
+    NameTaken,
+    /// A group with this path exists.
+    #[error("has already been taken")]
+    PathTaken,
+    /// The first group cannot be deleted.
+    #[error("is the first one, which has the admin token")]
+    FirstGroup,
+    /// A group with registries cannot be deleted.
+    #[error("still has registries; delete them first")]
+    HasRegistries,
+    /// A group with upstreams cannot be deleted.
+    #[error("still has upstreams; delete them first")]
+    HasUpstreams,
+    /// A group with tokens cannot be deleted.
+    #[error("still has tokens; revoke them first")]
+    HasTokens,
+    /// A group that CI jobs are assigned to cannot be deleted.
+    #[error("is still named by a claim rule or a rule for GitLab projects; delete those first")]
+    HasJobRules,
+    /// A token with this hash exists.
+    #[error("has already been taken")]
+    TokenTaken,
+    /// The token was the admin token, and has been replaced or revoked.
+    #[error("this admin token was replaced or revoked, and cannot be used again")]
+    FormerAdminToken,
+    /// The group already has a cleanup policy.
+    #[error("already has a cleanup policy")]
+    HasCleanupPolicy(GroupId),
+    /// An upstream of the group has the same address and account.
+    #[error("already has an upstream with the same credentials")]
+    DuplicateUpstream(UpstreamId),
+    /// The upstream is already linked to the registry.
+    #[error("is already linked to this registry")]
+    AlreadyLinked,
+    /// Positions start at 1.
+    #[error("must be 1 or more")]
+    InvalidPosition,
+    /// The configured limit on registries of a group.
+    #[error("has reached the limit of {0} registries")]
+    TooManyRegistries(usize),
+    /// The configured limit on upstreams of a registry.
+    #[error("has reached the limit of {0} upstreams")]
+    TooManyUpstreams(usize),
+    /// The configured limit on identity providers.
+    #[error("the limit of {0} identity providers is reached")]
+    TooManyIdentityProviders(usize),
+    /// The configured limit on claim rules of a provider.
+    #[error("has reached the limit of {0} claim rules")]
+    TooManyClaimRules(usize),
+    /// The configured limit on a group's configuration, in bytes.
+    #[error(
+        "has reached the limit of {} KiB for registries and upstreams: remove some of them or their rules, or ask an admin to \
+         raise configuration_per_group",
+        .0 / 1024
+    )]
+    GroupFull(u64),
+    /// The limit on the whole configuration, in bytes: what gateways can load.
+    #[error(
+        "the configuration of all groups has reached the limit of {} KiB: remove registries, upstreams, rules or tokens",
+        .0 / 1024
+    )]
+    ConfigurationFull(u64),
+    /// It was changed since the client read it.
+    #[error("it was changed by another request: read it again and retry")]
+    Changed,
+    /// The session has ended.
+    #[error("the session has ended")]
+    NoSession,
+    /// The lease is not held under this fencing token.
+    #[error("the lease is not held under this fencing token")]
+    LeaseLost,
+    /// The upstream's URL or credentials changed, or its cache was purged.
+    #[error("the upstream was changed or purged")]
+    EpochChanged,
+    /// Content access by HEAD requires that an upstream with the same registry address delivered the content, and that it is stored.
+    #[error("no upstream with this registry address has delivered the content")]
+    NotFetched,
+}
+
+impl Refusal {
+    /// The code that callers decide by.
+    pub fn code(self) -> ErrorCode {
+        match self {
+            Self::NoUpstream(_)
+            | Self::NoGroup(_)
+            | Self::NoGroupPath
+            | Self::NoRegistry(_)
+            | Self::NoLink(_)
+            | Self::NoToken(_)
+            | Self::NoSigningKey(_)
+            | Self::NoCleanupPolicy(_)
+            | Self::NoIdentityProvider(_)
+            | Self::NoClaimRule(_)
+            | Self::OtherGroup(_) => ErrorCode::NotFound,
+            Self::TooManyRegistries(_)
+            | Self::TooManyUpstreams(_)
+            | Self::TooManyIdentityProviders(_)
+            | Self::TooManyClaimRules(_)
+            | Self::GroupFull(_)
+            | Self::ConfigurationFull(_) => ErrorCode::ResourceExhausted,
+            Self::InvalidPosition => ErrorCode::InvalidArgument,
+            Self::NameTaken
+            | Self::PathTaken
+            | Self::FirstGroup
+            | Self::HasRegistries
+            | Self::HasUpstreams
+            | Self::HasTokens
+            | Self::HasJobRules
+            | Self::TokenTaken
+            | Self::FormerAdminToken
+            | Self::HasCleanupPolicy(_)
+            | Self::DuplicateUpstream(_)
+            | Self::AlreadyLinked
+            | Self::OpensSharedUpstream(_)
+            | Self::OpenElsewhere(_)
+            | Self::Changed
+            | Self::NoSession
+            | Self::LeaseLost
+            | Self::EpochChanged
+            | Self::NotFetched => ErrorCode::FailedPrecondition,
+        }
+    }
+
+    /// The field of a well-formed request that the refusal is about, if any.
+    pub fn field(self) -> Option<&'static str> {
+        match self {
+            Self::NameTaken => Some("name"),
+            Self::PathTaken => Some("path"),
+            Self::TokenTaken => Some("token"),
+            Self::FirstGroup
+            | Self::HasRegistries
+            | Self::HasUpstreams
+            | Self::HasTokens
+            | Self::HasJobRules
+            | Self::DuplicateUpstream(_)
+            | Self::TooManyRegistries(_)
+            | Self::GroupFull(_)
+            | Self::HasCleanupPolicy(_) => Some("group"),
+            Self::AlreadyLinked => Some("upstream"),
+            Self::OpensSharedUpstream(_) => Some("anonymous_pull"),
+            Self::InvalidPosition => Some("position"),
+            Self::TooManyUpstreams(_) => Some("registry"),
+            Self::TooManyClaimRules(_) => Some("provider"),
+            Self::NoUpstream(_)
+            | Self::NoGroup(_)
+            | Self::NoGroupPath
+            | Self::NoRegistry(_)
+            | Self::NoLink(_)
+            | Self::NoToken(_)
+            | Self::NoSigningKey(_)
+            | Self::NoCleanupPolicy(_)
+            | Self::NoIdentityProvider(_)
+            | Self::NoClaimRule(_)
+            | Self::TooManyIdentityProviders(_)
+            | Self::ConfigurationFull(_)
+            | Self::FormerAdminToken
+            | Self::OtherGroup(_)
+            | Self::OpenElsewhere(_)
+            | Self::Changed
+            | Self::NoSession
+            | Self::LeaseLost
+            | Self::EpochChanged
+            | Self::NotFetched => None,
+        }
+    }
+}

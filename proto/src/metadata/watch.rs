@@ -1,0 +1,151 @@
+//! Applied changes as ordered, resumable streams. A watcher that is too slow is disconnected, so that it never blocks others.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use tokio::sync::{broadcast, mpsc};
+
+use super::error::MetaError;
+use crate::epoch::Revision;
+use crate::metadata::outcome::{Change, WatchEvent};
+
+/// Publishes the changes that a host of the state machine has applied.
+#[derive(Debug)]
+pub struct ChangeFeed {
+    window: Mutex<Window>,
+    sender: broadcast::Sender<WatchItem>,
+    capacity: usize,
+}
+
+#[derive(Debug)]
+struct Window {
+    /// The latest changes, oldest first.
+    changes: VecDeque<Change>,
+    /// Changes at or below this revision were dropped.
+    compacted: Revision,
+    /// Every change at or below this revision has been published.
+    reached: Revision,
+}
+
+/// An event, or a gap in the history that ends the watch.
+type WatchItem = Result<WatchEvent, Skipped>;
+
+#[derive(Debug, Clone, Copy)]
+struct Skipped;
+
+/// The event stream of one watcher.
+#[derive(Debug)]
+pub struct Watch(Source);
+
+#[derive(Debug)]
+enum Source {
+    Feed { backlog: VecDeque<WatchEvent>, receiver: broadcast::Receiver<WatchItem> },
+    Relay(mpsc::Receiver<Result<WatchEvent, MetaError>>),
+}
+
+impl ChangeFeed {
+    /// A feed that keeps the last `capacity` changes, and starts after `compacted`.
+    pub fn new(capacity: usize, compacted: Revision) -> Self {
+        let (sender, _) = broadcast::channel(capacity);
+        let window = Window { changes: VecDeque::new(), compacted, reached: compacted };
+        Self { window: Mutex::new(window), sender, capacity }
+    }
+
+    fn window(&self) -> std::sync::MutexGuard<'_, Window> {
+        // A poisoned lock is safe to use: a panic cannot leave a half-written window, because every section only pushes and pops.
+        self.window.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// Publishes a change. Revisions must not decrease between calls.
+    pub fn publish(&self, change: Change) {
+        let mut window = self.window();
+        window.changes.push_back(change.clone());
+        if window.changes.len() > self.capacity
+            && let Some(oldest) = window.changes.pop_front()
+        {
+            window.compacted = oldest.revision;
+        }
+        // Sent under the lock, so that a new watcher finds the change either in its backlog or in its receiver.
+        let _ = self.sender.send(Ok(WatchEvent::Changed(change)));
+    }
+
+    /// Records that every change up to `revision` has been published. Watchers are informed by the next [`ChangeFeed::send_heartbeat`].
+    pub fn reached(&self, revision: Revision) {
+        let mut window = self.window();
+        window.reached = window.reached.max(revision);
+    }
+
+    /// Sends the progress to all watchers, through the same channel as the changes, so that it cannot overtake one.
+    pub fn send_heartbeat(&self) {
+        let window = self.window();
+        let _ = self.sender.send(Ok(WatchEvent::Progress(window.reached)));
+    }
+
+    /// Drops all changes up to `revision`, as after the installation of a snapshot. Every running watch delivers what was
+    /// published before, and then ends with [`MetaError::Compacted`].
+    pub fn compact(&self, revision: Revision) {
+        let mut window = self.window();
+        window.changes.clear();
+        window.compacted = revision;
+        window.reached = window.reached.max(revision);
+        let _ = self.sender.send(Err(Skipped));
+    }
+
+    /// Every change after `after`. The backlog ends with the progress so far.
+    ///
+    /// # Errors
+    /// [`MetaError::Compacted`] if some of the changes were dropped.
+    pub fn watch(&self, after: Revision) -> Result<Watch, MetaError> {
+        let window = self.window();
+        if after < window.compacted {
+            return Err(MetaError::Compacted);
+        }
+        let backlog = window.changes.iter().filter(|change| change.revision > after).cloned();
+        let backlog = backlog.map(WatchEvent::Changed).chain([WatchEvent::Progress(window.reached)]).collect();
+        Ok(Watch(Source::Feed { backlog, receiver: self.sender.subscribe() }))
+    }
+}
+
+impl Watch {
+    /// A watch for events from another source, such as a remote member. It ends with the first error.
+    pub fn relay(events: mpsc::Receiver<Result<WatchEvent, MetaError>>) -> Self {
+        Self(Source::Relay(events))
+    }
+
+    /// The next event. Cancel safe: no event is lost.
+    ///
+    /// # Errors
+    /// [`MetaError::Compacted`] if this watcher was too slow, or history was skipped. [`MetaError::Unavailable`] if the host has
+    /// stopped.
+    pub async fn next(&mut self) -> Result<WatchEvent, MetaError> {
+        match &mut self.0 {
+            Source::Feed { backlog, receiver } => {
+                if let Some(event) = backlog.pop_front() {
+                    return Ok(event);
+                }
+                match receiver.recv().await {
+                    Ok(Ok(event)) => Ok(event),
+                    Ok(Err(Skipped)) | Err(broadcast::error::RecvError::Lagged(_)) => Err(MetaError::Compacted),
+                    Err(broadcast::error::RecvError::Closed) => Err(stopped()),
+                }
+            }
+            Source::Relay(events) => events.recv().await.unwrap_or_else(|| Err(stopped())),
+        }
+    }
+
+    /// The next change, skipping progress events.
+    ///
+    /// # Errors
+    /// The same as [`Watch::next`].
+    pub async fn next_change(&mut self) -> Result<Change, MetaError> {
+        loop {
+            if let WatchEvent::Changed(change) = self.next().await? {
+                return Ok(change);
+            }
+        }
+    }
+}
+
+fn stopped() -> MetaError {
+    MetaError::Unavailable("the node has stopped".to_owned())
+}

@@ -1,0 +1,196 @@
+//! Statistics: counts of pulls and upstream requests, their labels, and the query that sums them.
+//!
+//! The types are generated from `statistics.proto`, which describes their fields. This file adds their arithmetic.
+
+use std::collections::BTreeMap;
+
+use crate::day::Day;
+use crate::limits;
+pub use crate::pb::meta::v1::{
+    Counts, HalfHourCounts, Resolution, RowCount, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
+};
+use crate::time::Timestamp;
+
+const HALF_HOUR_MS: u64 = 30 * 60 * 1000;
+pub const HALF_HOURS_PER_DAY: u8 = 48;
+
+/// Longest account name, in characters. Most are project paths.
+const ACCOUNT_NAME_MAX: usize = 128;
+
+/// Half hours since 1970-01-01, UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct HalfHour(pub u64);
+
+impl HalfHour {
+    pub fn of(at: Timestamp) -> Self {
+        Self(at.0 / HALF_HOUR_MS)
+    }
+
+    /// The half hour with this index in a day.
+    pub fn in_day(day: Day, index: u8) -> Self {
+        Self(Self::of(day.start()).0 + u64::from(index))
+    }
+
+    pub fn start(self) -> Timestamp {
+        Timestamp(self.0.saturating_mul(HALF_HOUR_MS))
+    }
+
+    pub fn day(self) -> Day {
+        Day::of(self.start())
+    }
+
+    /// Its position in its day, from 0.
+    pub fn index(self) -> u8 {
+        (self.0 % u64::from(HALF_HOURS_PER_DAY)) as u8
+    }
+}
+
+/// The label of an account, such as `token:ci`. A CI job chooses its name, so the name is cut to a maximum length, and control
+/// characters are replaced: they could end the text inside a key, or control a terminal.
+pub fn account_label(kind: &str, name: &str) -> String {
+    let separator = if name.is_empty() { "" } else { ":" };
+    let chars = [kind, separator, name].into_iter().flat_map(str::chars).take(ACCOUNT_NAME_MAX);
+    chars.map(|char| if char.is_control() { ' ' } else { char }).collect()
+}
+
+impl Counts {
+    /// The fields that are added up, in the order of their protobuf numbers.
+    fn sums(&mut self) -> [&mut u64; 13] {
+        [
+            &mut self.pulls,
+            &mut self.hits,
+            &mut self.failed_pulls,
+            &mut self.refused_pulls,
+            &mut self.served_bytes,
+            &mut self.downloaded_bytes,
+            &mut self.download_micros,
+            &mut self.upstream_requests,
+            &mut self.upstream_faults,
+            &mut self.paused_requests,
+            &mut self.response_micros,
+            &mut self.manifest_downloads,
+            &mut self.tag_lookups,
+        ]
+    }
+
+    pub fn add(&mut self, mut other: Self) {
+        self.last_pulled_at = self.last_pulled_at.max(other.last_pulled_at);
+        for (sum, count) in self.sums().into_iter().zip(other.sums()) {
+            *sum = sum.saturating_add(*count);
+        }
+    }
+
+    pub fn is_zero(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether an upstream failed, or was still paused after it had failed.
+    pub fn has_faults(&self) -> bool {
+        self.upstream_faults > 0 || self.paused_requests > 0
+    }
+
+    /// Served minus downloaded bytes. Negative if content was downloaded and not pulled, for example by a warm-up.
+    pub fn saved_bytes(&self) -> i64 {
+        let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+        signed(self.served_bytes) - signed(self.downloaded_bytes)
+    }
+}
+
+impl HalfHourCounts {
+    /// Packs counts by the index of their half hour, without `last_pulled_at`.
+    pub fn pack(half_hours: BTreeMap<u8, Counts>) -> Self {
+        let mut numbers = Vec::new();
+        for (index, mut counts) in half_hours {
+            let counts = counts.sums().map(|count| *count);
+            let mask = counts.iter().rev().fold(0, |mask, count| (mask << 1) | u64::from(*count > 0));
+            numbers.extend([index.into(), mask]);
+            numbers.extend(counts.into_iter().filter(|count| *count > 0));
+        }
+        Self { numbers }
+    }
+
+    /// The inverse of [`Self::pack`]; `None` if the numbers are malformed.
+    pub fn unpack(&self) -> Option<Vec<(u8, Counts)>> {
+        let mut numbers = self.numbers.iter().copied();
+        let mut half_hours = Vec::with_capacity(HALF_HOURS_PER_DAY.into());
+        while let Some(index) = numbers.next() {
+            let index = u8::try_from(index).ok().filter(|index| *index < HALF_HOURS_PER_DAY)?;
+            let mask = numbers.next()?;
+            let mut counts = Counts::default();
+            for (_, count) in counts.sums().into_iter().enumerate().filter(|(bit, _)| (mask >> bit) & 1 == 1) {
+                *count = numbers.next()?;
+            }
+            half_hours.push((index, counts));
+        }
+        Some(half_hours)
+    }
+}
+
+impl Series {
+    /// Whether the series is stored by day, for [`limits::STATISTICS_KEPT_DAYS`].
+    pub fn has_days(self) -> bool {
+        matches!(self, Self::Totals | Self::Images)
+    }
+
+    /// Whether the series is stored by half hour, for [`limits::HALF_HOURS_KEPT_DAYS`].
+    pub fn has_half_hours(self) -> bool {
+        self != Self::Images
+    }
+}
+
+impl StatisticsRow {
+    pub fn counts(&self) -> Counts {
+        self.counts.unwrap_or_default()
+    }
+}
+
+impl StatisticsQuery {
+    /// A query for one sum of a series, over all groups. `to` is exclusive.
+    pub fn total(series: Series, from: Timestamp, to: Timestamp) -> Self {
+        Self { series: series.into(), from: from.0, to: to.0, limit: limits::STATISTICS_SUMS_MAX, ..Self::default() }
+    }
+
+    /// Whether rows by day can answer the query.
+    pub fn reads_days(&self) -> bool {
+        self.series().has_days() && matches!(self.resolution(), Resolution::Day | Resolution::Total)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn counts() -> impl Strategy<Value = Counts> {
+        vec(prop_oneof![Just(0), any::<u64>()], 13).prop_map(|numbers| {
+            let mut counts = Counts::default();
+            counts.sums().into_iter().zip(numbers).for_each(|(count, number)| *count = number);
+            counts
+        })
+    }
+
+    #[test]
+    fn the_label_of_an_account_is_one_short_line() {
+        assert_eq!(account_label("anonymous", ""), "anonymous");
+        assert_eq!(account_label("job", "a\nb\0c"), "job:a b c");
+        assert_eq!(account_label("job", &"ä".repeat(500)).chars().count(), ACCOUNT_NAME_MAX);
+    }
+
+    #[test]
+    fn malformed_half_hours_are_rejected() {
+        let unpack = |numbers: &[u64]| HalfHourCounts { numbers: numbers.to_vec() }.unpack();
+        assert!(unpack(&[0, 1, 5, 47, 0]).is_some());
+        for numbers in [&[0][..], &[0, 1], &[48, 0], &[256, 0]] {
+            assert_eq!(unpack(numbers), None, "{numbers:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn half_hours_survive_a_round_trip(half_hours in btree_map(0..HALF_HOURS_PER_DAY, counts(), 0..6)) {
+            prop_assert_eq!(HalfHourCounts::pack(half_hours.clone()).unpack(), Some(half_hours.into_iter().collect()));
+        }
+    }
+}

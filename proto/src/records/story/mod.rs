@@ -1,0 +1,203 @@
+//! The story of a request that failed, was slow or met a fault: its steps and its cause.
+
+pub mod search;
+pub mod search_terms;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::configuration::registry::{GroupId, RegistryId};
+use crate::image::name::{Reference, RepositoryName};
+pub use crate::pb::meta::v1::StorySpace;
+use crate::time::Timestamp;
+
+/// How long a story is kept, unless newer ones need its space.
+pub const STORY_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The space of the stories of clients with a token: about 12,000 of them. The stories of other clients have as much again. A
+/// search reads them all, and decodes few.
+pub const STORIES_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Longest text of a step, in bytes. Upstreams choose parts of it.
+const STEP_TEXT_MAX: usize = 400;
+
+/// The account of clients without a token.
+pub const ANONYMOUS: &str = "anonymous";
+
+/// Why a pull failed, was slow, or took another way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Cause {
+    UpstreamUnavailable,
+    UpstreamTimeout,
+    UpstreamCredentials,
+    UpstreamRefusal,
+    RateLimit,
+    DamagedContent,
+    NotFound,
+    Rule,
+    SignIn,
+    InvalidRequest,
+    Overload,
+    Storage,
+    GatewayStopped,
+    Gateway,
+    Slow,
+    /// Only the text that a client printed shows this cause, and the next one.
+    ClientDiskFull,
+    ClientConnection,
+}
+
+impl Cause {
+    /// Each cause with its name in keys, messages and metrics.
+    pub const NAMES: [(Self, &'static str); 17] = [
+        (Self::UpstreamUnavailable, "upstream_unavailable"),
+        (Self::UpstreamTimeout, "upstream_timeout"),
+        (Self::UpstreamCredentials, "upstream_credentials"),
+        (Self::UpstreamRefusal, "upstream_refusal"),
+        (Self::RateLimit, "rate_limit"),
+        (Self::DamagedContent, "damaged_content"),
+        (Self::NotFound, "not_found"),
+        (Self::Rule, "rule"),
+        (Self::SignIn, "sign_in"),
+        (Self::InvalidRequest, "invalid_request"),
+        (Self::Overload, "overload"),
+        (Self::Storage, "storage"),
+        (Self::GatewayStopped, "gateway_stopped"),
+        (Self::Gateway, "gateway"),
+        (Self::Slow, "slow"),
+        (Self::ClientDiskFull, "client_disk_full"),
+        (Self::ClientConnection, "client_connection"),
+    ];
+
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+
+    /// A cause that a later version has added counts as [`Cause::Gateway`].
+    pub fn from_name(name: &str) -> Self {
+        Self::NAMES.iter().find(|(_, known)| *known == name).map_or(Self::Gateway, |(cause, _)| *cause)
+    }
+}
+
+/// One thing that happens in a pull, or that would happen.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    /// From the arrival of the request.
+    pub after: Duration,
+    /// A sentence without internal addresses, and without the names of clients.
+    pub text: String,
+    /// What only admins may read, such as the address that refused a connection.
+    pub detail: Option<String>,
+    /// Set if the step is a failure.
+    pub cause: Option<Cause>,
+}
+
+fn shortened(mut text: String) -> String {
+    if text.len() > STEP_TEXT_MAX {
+        text.truncate(text.floor_char_boundary(STEP_TEXT_MAX));
+        text.push('…');
+    }
+    text
+}
+
+impl Step {
+    pub fn new(text: impl Into<String>) -> Self {
+        Self { after: Duration::ZERO, text: shortened(text.into()), detail: None, cause: None }
+    }
+
+    pub fn failure(cause: Cause, text: impl Into<String>) -> Self {
+        Self { cause: Some(cause), ..Self::new(text) }
+    }
+
+    #[must_use]
+    pub fn with_detail(self, detail: impl ToString) -> Self {
+        Self { detail: Some(shortened(detail.to_string())), ..self }
+    }
+}
+
+/// What happened to one request of a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Story {
+    /// When the request ended.
+    pub at: Timestamp,
+    pub request_id: String,
+    pub gateway: String,
+    /// The group that may read it. `None` if neither the registry nor the client is known.
+    pub group: Option<GroupId>,
+    pub registry: Option<RegistryId>,
+    /// `None` for a sign-in that names no image.
+    pub repository: Option<RepositoryName>,
+    /// `None` for a sign-in or a list of tags.
+    pub reference: Option<Reference>,
+    /// `manifest`, `blob`, `tags`, `referrers` or `token`.
+    pub operation: String,
+    /// The token or job, such as `token:ci`. Empty if its credentials were not valid.
+    pub principal: String,
+    /// The same, but for a job only its project.
+    pub account: String,
+    pub client: IpAddr,
+    /// The status of the response; 0 if none was sent.
+    pub status: u16,
+    /// Whether the client did not get what it requested.
+    pub has_failed: bool,
+    pub cause: Cause,
+    /// The text of the step that explains the outcome.
+    pub summary: String,
+    pub steps: Vec<Step>,
+    /// Set if its trace was exported.
+    pub trace_id: Option<u128>,
+}
+
+impl Story {
+    /// Whether the client has shown a valid token.
+    pub fn has_token(&self) -> bool {
+        !["", ANONYMOUS].contains(&self.account.as_str())
+    }
+
+    /// Whether the client has no right to the registry. Any client can cause such a story, for any image.
+    fn is_unauthorized(&self) -> bool {
+        self.account.is_empty() || (!self.has_token() && self.cause == Cause::SignIn)
+    }
+}
+
+#[cfg(any(test, feature = "test-util"))]
+impl Story {
+    /// A failed pull of `library/alpine:3` from registry 1 of group 1.
+    pub fn sample(request_id: &str, at: Timestamp) -> Self {
+        let failure = Step::failure(Cause::UpstreamUnavailable, "Upstream `hub` gives no answer.");
+        Self {
+            at,
+            request_id: request_id.to_owned(),
+            gateway: "gateway".to_owned(),
+            group: Some(GroupId(1)),
+            registry: Some(RegistryId(1)),
+            repository: "library/alpine".parse().ok(),
+            reference: "3".parse().ok().map(Reference::Tag),
+            operation: "manifest".to_owned(),
+            principal: "token:ci".to_owned(),
+            account: "token:ci".to_owned(),
+            client: IpAddr::from([10, 0, 0, 1]),
+            status: 502,
+            has_failed: true,
+            cause: Cause::UpstreamUnavailable,
+            summary: failure.text.clone(),
+            steps: vec![Step::new("Upstream `hub` is asked."), failure.with_detail("connection refused")],
+            trace_id: Some(7),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_cause_is_found_by_its_name() {
+        for (cause, name) in Cause::NAMES {
+            assert_eq!((cause.name(), Cause::from_name(name)), (name, cause));
+        }
+    }
+
+    #[test]
+    fn a_long_text_is_cut_between_characters() {
+        assert_eq!(Step::new(format!("a{}", "ä".repeat(1000))).text, format!("a{}…", "ä".repeat(199)));
+    }
+}

@@ -1,0 +1,163 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::time::Timestamp;
+
+const PREFIX: &str = "virtual_registries/container/1";
+
+const DIGEST: &str = "sha256:8a42f0c1d3e5b7a9c1e3f5a7b9d1f3a5c7e9b1d3f5a7c9e1b3d5f7a9c1e3b5d7";
+
+/// `~` stands for the prefix of registry 1, and `#` for a digest.
+fn expanded(text: &str) -> String {
+    text.replace('~', PREFIX).replace('#', DIGEST)
+}
+
+/// What clients print, and the terms in it.
+const TEXTS: [(&str, &str); 18] = [
+    ("Error response from daemon: received unexpected HTTP status: 502 Bad Gateway", "502 bad gateway"),
+    ("received unexpected HTTP status: 504 Gateway Timeout (request 1f)", "(request 1f) 504 gateway timeout"),
+    (
+        "unexpected status from HEAD request to https://cache.example/v2/~/a/b/manifests/2026.12.3: 502 Bad Gateway",
+        "(image ~/a/b:2026.12.3) 502 bad gateway",
+    ),
+    (
+        "Error response from daemon: manifest for 127.0.0.1:8080/~/library/a:x not found: manifest unknown: no upstream of \
+         this registry has manifest library/a:x (request 2e)",
+        "(request 2e) (image ~/library/a:x) manifest unknown",
+    ),
+    (
+        "3: Pulling from ~/library/a\n0a1b2c3d4e5f: Pulling fs layer\n0a1b2c3d4e5f: Retrying in 5 seconds\nunexpected EOF",
+        "(image ~/library/a:3) unexpected eof",
+    ),
+    (
+        r#"failed to fetch oauth token: GET "http://c:8080/jwt/auth?scope=repository%3Alibrary%2Fa%3Apull": 401 Unauthorized"#,
+        "(image library/a) 401 unauthorized",
+    ),
+    (r#"Failed to pull image "golang:1.25" for linux/amd64: i/o timeout"#, "(image golang:1.25)"),
+    (
+        "initializing source docker://c:8080/~/a:1: reading manifest 1 in c:8080/~/a: toomanyrequests",
+        "(image ~/a:1) 429 too many requests",
+    ),
+    ("write /var/lib/docker/tmp/GetImageBlob1: no space left on device", "no space left on device"),
+    ("podman pull --creds me:hunter2 quay.io/a/b:1", "(image a/b:1)"),
+    ("curl -u team/robot:hunter2 https://example.com\nwarning: src/main.rs:10\npostgres: connection refused", ""),
+    ("$ docker pull a/b:1\nError response from daemon: 504 Gateway Time-out", "(image a/b:1) 504 gateway timeout"),
+    (r#"Get "https://c:8080/v2/": x509: certificate signed by unknown authority"#, "/v2/: connection refused"),
+    ("Copying blob #\nreading blob #: fetching blob: StatusCode: 502 (Bad Gateway)", "(digest #) 502 bad gateway"),
+    ("Copying blob #\nunexpected EOF", "unexpected eof"),
+    ("#", "(digest #)"),
+    ("alpine", "(request alpine) (image alpine)"),
+    ("nothing of interest", ""),
+];
+
+#[test]
+fn the_messages_of_clients_are_reduced_to_their_terms() {
+    for (text, expected) in TEXTS {
+        let terms = SearchTerms::of(&expanded(text));
+        assert_eq!(terms.to_string().trim(), expanded(expected), "{text}");
+    }
+}
+
+#[test]
+fn a_story_fits_its_image_and_its_symptom() {
+    let story = Story::sample("1f", Timestamp(0));
+    for (text, fits) in [
+        ("", true),
+        ("alpine", true),
+        ("docker pull alpine:3", true),
+        ("c:8080/~/library/alpine:3: 502 Bad Gateway", true),
+        ("502 Bad Gateway", true),
+        ("alpine:4", false),
+        ("team/alpine:3", false),
+        ("c:8080/virtual_registries/container/2/library/alpine:3", false),
+        ("image library/alpine:3: 504 Gateway Timeout", false),
+        ("image library/alpine:3: unexpected EOF", false),
+        ("image library/alpine:3: /v2/: connection refused", false),
+        ("502 Bad Gateway (request other)", false),
+    ] {
+        assert_eq!(SearchTerms::of(&expanded(text)).fit(&story), fits, "{text}");
+    }
+}
+
+const NOT_FOUND: &str = "manifest for c/~/a:cache not found: manifest unknown (request 1f)";
+const FAILED: &str = r#"failed to resolve reference "c/~/a:1": 502 Bad Gateway"#;
+
+fn terms_of(lines: &[&str]) -> SearchTerms {
+    SearchTerms::of(&expanded(&lines.join("\n")))
+}
+
+#[test]
+fn of_a_log_only_the_last_failed_pull_counts() {
+    for last in [
+        &[FAILED][..],
+        &["received unexpected HTTP status: 502 Bad Gateway"],
+        &["1: Pulling from ~/a", "unexpected EOF"],
+        &["1: Pulling from ~/a", "0a1b: Retrying in 1 second", "Error response from daemon: 502 Bad Gateway"],
+        &["reading blob #: 502 Bad Gateway"],
+    ] {
+        assert_eq!(terms_of(&[&[NOT_FOUND], last].concat()), terms_of(last), "{last:?}");
+        assert!(!terms_of(last).is_empty());
+    }
+}
+
+#[test]
+fn other_programs_and_pulls_that_work_change_no_terms() {
+    for failure in [NOT_FOUND, FAILED, "failed to register layer: no space left on device"] {
+        for noise in [
+            "cp: No space left on device",
+            "Uploading artifacts to coordinator... 503 Service Unavailable",
+            "1: Pulling from ~/b\n0a1b: Retrying in 1 second\n0a1b: Pull complete\n/bin/sh: codecov: not found",
+        ] {
+            assert_eq!(terms_of(&[failure, noise]), terms_of(&[failure]), "{failure}, {noise}");
+        }
+    }
+    assert_eq!(terms_of(&["cp: No space left on device", FAILED]), terms_of(&[FAILED]));
+}
+
+#[test]
+fn a_request_id_outlasts_errors_for_the_same_image() {
+    let elsewhere = "initializing source docker://quay.io/a:cache: unauthorized: access is denied";
+    assert_eq!(terms_of(&[NOT_FOUND, elsewhere]), terms_of(&[NOT_FOUND]));
+}
+
+#[test]
+fn a_story_that_fits_may_be_of_another_pull() {
+    let of_tag = Story::sample("1f", Timestamp(0));
+    let of_layer = Story { reference: DIGEST.parse().ok().map(Reference::Digest), ..of_tag.clone() };
+    for (text, story, fits, is_identified) in [
+        ("502 Bad Gateway", &of_tag, true, false),
+        ("alpine", &of_tag, true, true),
+        ("image library/alpine:3: 502 Bad Gateway (request 1f)", &of_tag, true, true),
+        ("image library/alpine:3: 502 Bad Gateway (request lost)", &of_tag, true, false),
+        ("reading blob #: 502 Bad Gateway", &of_layer, true, true),
+        ("reading blob #: 502 Bad Gateway", &of_tag, false, false),
+        ("image team/app:1: reading blob #: 502 Bad Gateway", &of_layer, false, false),
+    ] {
+        let terms = SearchTerms::of(&expanded(text));
+        assert_eq!((terms.fit(story), terms.identify(story)), (fits, is_identified), "{text}");
+    }
+}
+
+#[test]
+fn a_client_that_got_an_answer_has_reached_the_gateway() {
+    for (text, cause) in [
+        ("Get c/v2/: connect: connection refused", Some(Cause::ClientConnection)),
+        ("Retrying in 1 second\nGet c/v2/: connect: connection refused", None),
+        ("Retrying in 1 second\nno space left on device", Some(Cause::ClientDiskFull)),
+    ] {
+        assert_eq!(SearchTerms::of(text).cause_at_client(), cause, "{text}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_text_form_has_the_same_terms(
+        parts in proptest::collection::vec((0..TEXTS.len(), 0_usize..200, "[ \n]"), 0..8),
+    ) {
+        let part = |(index, length, end): &(usize, usize, String)| {
+            expanded(TEXTS[*index].0).chars().take(*length).collect::<String>() + end
+        };
+        let terms = SearchTerms::of(&parts.iter().map(part).collect::<String>());
+        prop_assert_eq!(SearchTerms::of(&terms.to_string()), terms);
+    }
+}

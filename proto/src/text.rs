@@ -1,0 +1,141 @@
+//! Display names and descriptions of the management contract, and how foreign text is printed.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use crate::limits;
+
+/// A display name: not blank, at most [`limits::NAME_MAX`] characters.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct DisplayName(String);
+
+/// Free text: at most [`limits::DESCRIPTION_MAX`] characters.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Description(String);
+
+/// Why a text is not a valid name or description.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TextError {
+    /// Empty, or only white space.
+    #[error("can't be blank")]
+    Blank,
+    /// Longer than allowed.
+    #[error("is too long (maximum is {0} characters)")]
+    Long(usize),
+}
+
+/// Whether a character changes how the surrounding text is displayed: control characters, line separators, and marks of the
+/// writing direction. A name that contains one could look like other text in a log or a terminal.
+pub fn is_deceptive(char: char) -> bool {
+    char.is_control()
+        || matches!(char, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Quotes a value as one word of a printed command, so that the command can be pasted into a shell.
+///
+/// Quotes and backticks in the value are written as numbers: a JSON log would change their escapes, and messages enclose commands in
+/// backticks. A leading `-` gets `./`, so that it is no option.
+pub fn shell_word(value: impl Display) -> String {
+    let text = value.to_string();
+    let text = if text.starts_with('-') { format!("./{text}") } else { text };
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:@".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        return text;
+    }
+    if !text.contains(|char| matches!(char, '\'' | '`' | '\\') || is_deceptive(char)) {
+        return format!("'{text}'");
+    }
+    let escaped = |byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("\\{byte:03o}") };
+    format!("\"$(printf '{}')\"", text.bytes().map(escaped).collect::<String>())
+}
+
+/// The beginning of a text that may be long or have several lines, such as the user name of an upstream, for tables and logs.
+pub fn abbreviated(text: &str) -> String {
+    const SHOWN: usize = 64;
+    let beginning = text.chars().take(SHOWN).map(|char| if is_deceptive(char) { '?' } else { char });
+    beginning.chain(text.chars().nth(SHOWN).map(|_| '…')).collect()
+}
+
+/// The contract counts characters, as a database does, not bytes.
+fn check_length(text: &str, max: usize) -> Result<(), TextError> {
+    if text.chars().nth(max).is_some() { Err(TextError::Long(max)) } else { Ok(()) }
+}
+
+impl DisplayName {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for DisplayName {
+    type Err = TextError;
+
+    fn from_str(text: &str) -> Result<Self, TextError> {
+        if text.trim().is_empty() {
+            return Err(TextError::Blank);
+        }
+        check_length(text, limits::NAME_MAX)?;
+        Ok(Self(text.to_owned()))
+    }
+}
+
+impl Description {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for Description {
+    type Err = TextError;
+
+    fn from_str(text: &str) -> Result<Self, TextError> {
+        check_length(text, limits::DESCRIPTION_MAX)?;
+        Ok(Self(text.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_not_blank_and_not_too_long() {
+        for name in ["a", "Docker Hub", "ä".repeat(255).as_str()] {
+            assert!(name.parse::<DisplayName>().is_ok(), "{name}");
+        }
+        assert_eq!("".parse::<DisplayName>(), Err(TextError::Blank));
+        assert_eq!(" \t\n".parse::<DisplayName>(), Err(TextError::Blank));
+        assert_eq!("ä".repeat(256).parse::<DisplayName>(), Err(TextError::Long(255)));
+    }
+
+    #[test]
+    fn a_description_may_be_empty_and_is_not_too_long() {
+        assert!("".parse::<Description>().is_ok());
+        assert!("x".repeat(1024).parse::<Description>().is_ok());
+        assert_eq!("x".repeat(1025).parse::<Description>(), Err(TextError::Long(1024)));
+    }
+
+    #[test]
+    fn a_shell_reads_a_quoted_value_as_one_word() {
+        let read = |word: &str| {
+            let shell = std::process::Command::new("sh").args(["-c", &format!("printf '<%s>' {word}")]).output();
+            String::from_utf8(shell.unwrap().stdout).unwrap()
+        };
+        for text in
+            ["", "a b", "$(echo a)", "a'$(echo b)'", "a`echo b`", "a\nb\u{1b}[2K", "a\\", "%s'ä", "~", "[::1]:1"]
+        {
+            let word = shell_word(text);
+            assert_eq!(read(&word), format!("<{text}>"));
+            assert!(!word.contains(|char| char == '`' || is_deceptive(char)), "{word}");
+        }
+        assert_eq!([shell_word("/srv/roadstead-data"), shell_word("--force")], ["/srv/roadstead-data", "./--force"]);
+    }
+
+    #[test]
+    fn characters_that_change_the_displayed_text_are_deceptive() {
+        for char in ['\n', '\u{1b}', '\u{2028}', '\u{202e}', '\u{2066}', '\u{feff}'] {
+            assert!(is_deceptive(char), "{char:?}");
+        }
+        assert!(!"a-Z 9äß漢🐳".contains(is_deceptive));
+    }
+}

@@ -1,0 +1,137 @@
+//! [`TieredStore`]: a memory tier over a slow tier.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use opentelemetry::metrics::Meter;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::time::Timestamp;
+
+use super::loader::{LoadedObject, Loader};
+use super::range_reader::RangeReader;
+use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl, check_range};
+use crate::error::StorageError;
+use crate::memory_caches::ChunkMemory;
+use crate::metrics::MemoryMetrics;
+use crate::read_budget::ReadBudget;
+use crate::temp_file::TempFile;
+
+/// Caches chunks of a slow tier in memory.
+///
+/// Reads from memory do not use the slow tier, so they also work during its outage. A put does not fill the memory, so
+/// that content that is pulled only once does not evict popular content.
+#[derive(Debug)]
+pub struct TieredStore {
+    loader: Arc<Loader>,
+}
+
+/// How much memory reads may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Memory {
+    /// Size of the chunk cache in bytes. Zero disables it.
+    pub memory_bytes: u64,
+    /// Memory for everything else that reads need, in bytes: loads in progress, chunks that readers hold, and blocks
+    /// that consumers hold.
+    pub reader_bytes: u64,
+}
+
+impl TieredStore {
+    /// Adds a memory tier to `slow`.
+    pub fn new(slow: Arc<dyn BlobStore>, memory: Memory, meter: &Meter) -> Self {
+        // A quarter allows eight concurrent loads by default. The rest is split between chunks that readers hold and
+        // blocks that consumers hold.
+        let loads = memory.reader_bytes / 4;
+        let reader_chunks = (memory.reader_bytes - loads) / 2;
+        let unsent_blocks = memory.reader_bytes - loads - reader_chunks;
+        let [loads, reader_chunks, unsent_blocks] = [loads, reader_chunks, unsent_blocks].map(ReadBudget::new);
+        let chunks = ChunkMemory::new(memory.memory_bytes);
+        let metrics = MemoryMetrics::new(meter, &chunks, [&loads, &reader_chunks, &unsent_blocks]);
+        Self { loader: Arc::new(Loader { slow, memory: chunks, loads, reader_chunks, unsent_blocks, metrics }) }
+    }
+
+    /// Current memory use of reads in bytes: cached, loading, held by readers, and held by consumers.
+    pub fn bytes_in_memory(&self) -> u64 {
+        let loader = &self.loader;
+        loader.memory.used() + loader.loads.used() + loader.reader_chunks.used() + loader.unsent_blocks.used()
+    }
+}
+
+#[deny(clippy::missing_trait_methods, reason = "a default method would bypass the inner store")]
+#[async_trait]
+impl BlobStore for TieredStore {
+    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat, StorageError> {
+        self.loader.slow.stat(key).await
+    }
+
+    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+        check_range(size, &range)?;
+        if range.is_empty() {
+            return self.loader.slow.get(key, size, range).await;
+        }
+        let mut reader = RangeReader::new(Arc::clone(&self.loader), LoadedObject { key: *key, size }, range);
+        let first = reader.next().await?;
+        let rest = futures::stream::try_unfold(reader, |mut reader| async move {
+            Ok(reader.next().await?.map(|item| (item, reader)))
+        });
+        Ok(futures::stream::iter(first.map(Ok)).chain(rest).boxed())
+    }
+
+    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+        self.loader.slow.get_uncached(key, size, range).await
+    }
+
+    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
+        self.loader.slow.put(key, body).await
+    }
+
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+        self.loader.slow.create_temp_file(key).await
+    }
+
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+        self.loader.slow.commit(temp_file).await
+    }
+
+    async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {
+        // Queried first, because the number of chunks is unknown after the delete.
+        let size = match self.loader.slow.stat(key).await {
+            Ok(stat) => Some(stat.size),
+            Err(StorageError::NotFound { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        self.loader.slow.delete(key).await?;
+        match size {
+            Some(size) => self.loader.memory.remove(key, size).await,
+            None => self.loader.memory.remove_all_of(key).await,
+        }
+        Ok(())
+    }
+
+    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject, StorageError>> {
+        self.loader.slow.list(scope)
+    }
+
+    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
+        self.loader.slow.abort_uploads(begun_before).await
+    }
+
+    async fn claim(&self, owner: &str) -> Result<String, StorageError> {
+        self.loader.slow.claim(owner).await
+    }
+
+    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+        self.loader.slow.time().await
+    }
+
+    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
+        self.loader.slow.presign(key, ttl).await
+    }
+
+    async fn probe(&self) -> Result<(), StorageError> {
+        self.loader.slow.probe().await
+    }
+}

@@ -1,0 +1,207 @@
+//! A body that is written directly to its final location: a file in the store's own directory, which a rename turns
+//! into the object. Other readers of the download read the same file meanwhile.
+
+use std::any::Any;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io};
+
+use roadstead_proto::cache::entry::ObjectKey;
+
+use crate::checksums::ChecksumBuilder;
+use crate::free_space::FreeSpaceFloor;
+
+/// The unit in which readers verify a temporary file: the least that they read at once. The checksums take 1 MB of memory for each GB.
+const READ_BLOCK_BYTES: usize = 16 * 1024;
+
+/// The file of a temporary file. Every writer of the store's directory can change it, so reads are verified.
+#[derive(Debug)]
+pub struct TempFileReader {
+    inner: File,
+    checksums: Mutex<ChecksumBuilder>,
+}
+
+impl TempFileReader {
+    fn checksums(&self) -> MutexGuard<'_, ChecksumBuilder> {
+        // A poisoned lock stays usable: wrong checksums only fail reads.
+        self.checksums.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fills `buffer` with the bytes from `offset` on. Blocks.
+    ///
+    /// # Errors
+    /// If they cannot be read, or differ from those that were written.
+    pub fn read_verified(&self, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
+        let mut block = [0; READ_BLOCK_BYTES];
+        while !buffer.is_empty() {
+            let skipped = (offset % READ_BLOCK_BYTES as u64) as usize;
+            let start = offset - skipped as u64;
+            let (length, matches) = self.checksums().verifier(start);
+            if length <= skipped {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.inner.read_exact_at(&mut block[..length], start)?;
+            if !matches(&block[..length]) {
+                return Err(io::Error::other(format!("the block at byte {start} was changed in the store")));
+            }
+            offset += io::Write::write(&mut buffer, &block[skipped..length])? as u64;
+        }
+        Ok(())
+    }
+}
+
+/// A temporary file. Its file is removed if it is dropped without a commit. The next start removes files that a killed
+/// process left.
+pub struct TempFile {
+    key: ObjectKey,
+    file: Arc<TempFileReader>,
+    /// Path of the file. `None` once it is committed.
+    path: Option<PathBuf>,
+    checksum_builder: ChecksumBuilder,
+    floor: FreeSpaceFloor,
+    /// Number of bytes after which writes fail.
+    #[cfg(any(test, feature = "test-util"))]
+    write_limit: Option<u64>,
+    /// Excludes other writers of the same key.
+    guard: Option<Box<dyn Any + Send>>,
+}
+
+impl TempFile {
+    /// Creates an empty file at `path` for the body of `key`. Blocks.
+    pub(crate) fn create(
+        key: ObjectKey,
+        path: PathBuf,
+        checksum_builder: ChecksumBuilder,
+        floor: FreeSpaceFloor,
+        guard: Box<dyn Any + Send>,
+    ) -> io::Result<Self> {
+        // `guard` excludes other writers, so an existing file is a leftover. It is removed and not overwritten, because it may be a
+        // link to a file elsewhere.
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let file = File::options().create_new(true).read(true).write(true).open(&path)?;
+        let checksums = Mutex::new(checksum_builder.with_blocks_of(READ_BLOCK_BYTES as u64));
+        Ok(Self {
+            key,
+            file: Arc::new(TempFileReader { inner: file, checksums }),
+            path: Some(path),
+            checksum_builder,
+            floor,
+            #[cfg(any(test, feature = "test-util"))]
+            write_limit: None,
+            guard: Some(guard),
+        })
+    }
+
+    pub fn key(&self) -> &ObjectKey {
+        &self.key
+    }
+
+    /// The file, for reading the bytes that are already written. It stays readable after a rename or removal.
+    pub fn file(&self) -> Arc<TempFileReader> {
+        Arc::clone(&self.file)
+    }
+
+    /// Number of bytes written so far.
+    pub fn len(&self) -> u64 {
+        self.checksum_builder.size()
+    }
+
+    /// Whether nothing has been written yet.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Writes the next bytes of the body. Blocks.
+    ///
+    /// # Errors
+    /// Returns an error if the write fails or the disk has no space left. The object cannot be committed then, but the
+    /// bytes already written stay readable.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        #[cfg(any(test, feature = "test-util"))]
+        if self.write_limit.is_some_and(|limit| self.len() + bytes.len() as u64 > limit) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.floor.admit(&self.file.inner, bytes.len() as u64)?;
+        self.file.inner.write_all_at(bytes, self.len())?;
+        self.file.checksums().update(bytes);
+        self.checksum_builder.update(bytes);
+        Ok(())
+    }
+
+    /// Makes writes fail after `bytes` bytes in total.
+    #[cfg(any(test, feature = "test-util"))]
+    pub fn fail_after(&mut self, bytes: u64) {
+        self.write_limit = Some(bytes);
+    }
+
+    pub(crate) fn take_checksum_builder(&mut self) -> ChecksumBuilder {
+        self.checksum_builder.take()
+    }
+
+    /// Turns the file into the object at `target`, durably. Blocks.
+    pub(crate) fn rename(&mut self, target: &Path) -> io::Result<()> {
+        let Some(path) = &self.path else { return Ok(()) };
+        self.file.inner.sync_all()?;
+        fs::rename(path, target)?;
+        self.path = None;
+        match target.parent() {
+            Some(folder) => File::open(folder)?.sync_all(),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the guard that excludes other writers of the key, for a caller that may have to undo the commit.
+    pub(crate) fn take_guard(&mut self) -> Option<Box<dyn Any + Send>> {
+        self.guard.take()
+    }
+}
+
+impl Drop for TempFile {
+    fn drop(&mut self) {
+        if let Some(path) = self.path.take()
+            && let Err(error) = fs::remove_file(&path)
+        {
+            tracing::warn!(key = %self.key, %error, "failed to remove a temporary file; the next start removes it");
+        }
+    }
+}
+
+impl fmt::Debug for TempFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TempFile").field("key", &self.key).field("len", &self.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+    use super::*;
+    use crate::testing::sample::checksum_keys;
+
+    #[test]
+    fn reads_return_the_written_bytes_or_fail() {
+        let body: Vec<u8> = (0..40_000).map(|at| (at % 251) as u8).collect();
+        let mut checksums = ChecksumBuilder::new(&checksum_keys()).with_blocks_of(READ_BLOCK_BYTES as u64);
+        checksums.update(&body);
+        let file = TempFileReader { inner: tempfile::tempfile().unwrap(), checksums: Mutex::new(checksums) };
+        file.inner.write_all_at(&body, 0).unwrap();
+        let read = |from: usize, to: usize| {
+            let mut buffer = vec![0; to - from];
+            file.read_verified(&mut buffer, from as u64).ok().map(|()| buffer)
+        };
+        for (from, to) in [(0, 40_000), (5, 6), (16_383, 16_385), (39_999, 40_000), (39_999, 40_001)] {
+            assert_eq!(read(from, to).as_deref(), body.get(from..to), "{from}..{to}");
+        }
+        // In a whole block, and in the one that is still being written.
+        for at in [100, 39_000] {
+            file.inner.write_all_at(b"forged", at as u64).unwrap();
+            assert_eq!(read(at, at + 1), None);
+        }
+    }
+}

@@ -1,0 +1,218 @@
+// An operator's first hour with the web interface. Arguments: the directory of the test, and `long` or nothing.
+const assert = require("node:assert/strict");
+const { spawnSync } = require("node:child_process");
+const { readFileSync } = require("node:fs");
+const { open } = require("./browser");
+
+const [work, length] = process.argv.slice(2);
+const HOST = "127.0.0.1:8080";
+
+async function story({ newPage, inspect, step }) {
+  const page = await newPage();
+  const click = (name, on = page) => on.getByRole("button", { name }).or(on.getByRole("link", { name })).first().click();
+  const headline = (text, on = page) => on.getByRole("heading", { level: 1, name: text }).waitFor();
+  const order = (on = page) => on.locator(".order h3").allInnerTexts();
+  let token, printed;
+
+  function pull(registry, image) {
+    const source = `docker://${HOST}/virtual_registries/container/${registry}/${image}`;
+    const args = ["copy", "--quiet", "--src-tls-verify=false", `--src-creds=ci:${token}`, source, `dir:${work}/pulled`];
+    return spawnSync("skopeo", args, { encoding: "utf8" });
+  }
+  function pulls(registry, image) {
+    const { status, stderr } = pull(registry, image);
+    assert.equal(status, 0, stderr);
+  }
+
+  await step("the address of the gateway leads a browser to the sign-in", async () => {
+    await page.goto("/");
+    await headline(`Sign in to ${HOST}`);
+    await page.getByLabel("Token").fill("rst_wrong");
+    await click("Sign in");
+    await page.getByText("unknown, revoked or expired").waitFor();
+    await inspect(page, "sign-in");
+  });
+
+  await step("the link of the first start signs in", async () => {
+    await page.goto(readFileSync(`${work}/banner`, "utf8").match(/http:\S+\/ui\/sign-in\S+/)[0]);
+    await headline("Ready. The first pull takes two commands.");
+    await inspect(page, "overview-empty");
+  });
+
+  await step("the first steps create a token", async () => {
+    await click("Create a token");
+    token = await page.locator("pre", { hasText: /^rst_/ }).first().innerText();
+    await inspect(page, "token-created");
+  });
+
+  await step("a registry with the four public upstreams", async () => {
+    await page.goto("/ui/registries");
+    await click("New registry");
+    await page.getByLabel("Name", { exact: true }).fill("ci");
+    await page.getByLabel("Docker Hardened Images").check();
+    await page.getByLabel("User name for dhi.io").fill("user");
+    await page.getByLabel("Token for dhi.io").fill("revoked");
+    await inspect(page, "registry-new");
+    await click("Create the registry");
+    await headline("“ci” asks 4 upstreams.");
+    assert.deepEqual(await order(), ["docker-hub", "mcr", "quay", "dhi"]);
+  });
+
+  await step("upstreams move by button, by key and by dragging, and a move can be undone", async () => {
+    const moved = (from, to) => page.getByText(`Moved from place ${from} to ${to}.`).waitFor();
+    await click("Move dhi up");
+    await moved(4, 3);
+    await page.locator('[aria-label="Move dhi up"]:focus').waitFor();
+    await page.waitForLoadState();
+    await page.keyboard.press("Alt+ArrowUp");
+    await moved(3, 2);
+    await Promise.all([page.waitForEvent("load"), click("Undo the move")]);
+    assert.deepEqual(await order(), ["docker-hub", "mcr", "dhi", "quay"]);
+    await page.locator(".order .place").nth(2).dragTo(page.locator(".order .place").first());
+    await moved(3, 1);
+    await inspect(page, "registry");
+    assert.deepEqual(await order(), ["dhi", "docker-hub", "mcr", "quay"]);
+  });
+
+  await step("a refused password is shown on the overview", async () => {
+    printed = pull(2, "python:3.13").stderr;
+    assert.match(printed, /502/);
+    await page.goto("/ui/");
+    await headline("Some pulls fail: the upstream “dhi” refuses our password.");
+    await inspect(page, "overview");
+  });
+
+  await step("and replaced from there, with a live test", async () => {
+    await click("Replace the password");
+    await headline("“dhi” refuses our password.");
+    await inspect(page, "upstream-refused");
+    const password = page.getByLabel("Password or token");
+    await password.fill("{\n}");
+    assert.equal(await password.inputValue(), "{\n}", "a key keeps its line breaks");
+    assert.equal(await password.evaluate((field) => getComputedStyle(field).webkitTextSecurity), "disc");
+    await password.fill("secret");
+    await page.keyboard.press("Tab");
+    await headline("“dhi” answers and lets us in.");
+    const startsATest = await page.locator("#field-url").evaluate((field) => {
+      let hasArrived = false;
+      field.addEventListener("change", () => (hasArrived = true));
+      field.dispatchEvent(new Event("change", { bubbles: true }));
+      return hasArrived;
+    });
+    assert.equal(startsATest, false, "a changed address does not get the typed password");
+    await click("Test and save");
+    await headline("“dhi” has no known problem.");
+  });
+
+  await step("the first pull appears on the open overview", async () => {
+    await page.goto("/ui/");
+    await page.getByText("Waiting for the first pull").waitFor();
+    pulls(2, "python:3.13");
+    await page.getByText("The first pull has arrived").waitFor();
+    pulls(2, "python:3.13");
+    await page.reload();
+    await headline("Everything works.");
+    await page.locator(".chart").hover();
+    await page.locator(".reading").waitFor();
+    await inspect(page, "overview-well");
+  });
+
+  await step("a pull appears on the open live page", async () => {
+    await Promise.all([page.waitForResponse(/live\/events/), click("Live")]);
+    pulls(1, "library/alpine:3.20");
+    await page.getByRole("link", { name: "alpine:3.20" }).first().waitFor();
+    await inspect(page, "live");
+  });
+
+  await step("the search finds the image while its name is typed", async () => {
+    await page.keyboard.press("Control+k");
+    await page.keyboard.type("alpi");
+    await page.locator("#hits").getByRole("link", { name: "alpine" }).first().waitFor();
+    await inspect(page, "search");
+    await page.keyboard.press("ArrowDown");
+    await page.keyboard.press("Enter");
+    await headline("alpine");
+    await inspect(page, "image");
+  });
+
+  await step("the image is deleted", async () => {
+    await page.goto("/ui/images");
+    await page.getByLabel("Choose library/alpine").check();
+    await inspect(page, "images");
+    await click(/^Purge/);
+    await headline(/^Purge/);
+    await inspect(page, "question");
+    await click(/^Purge/);
+    await page.locator(".notice").waitFor();
+    assert.equal(await page.locator("table").getByText("alpine").count(), 0);
+  });
+
+  await step("the text that the client printed explains its failed pull", async () => {
+    await page.keyboard.press("Control+k");
+    await page.keyboard.insertText(printed);
+    await click("Explain this error");
+    await headline("The pull failed because “dhi” refuses our password.");
+    assert.equal(new URL(page.url()).search, "");
+    await click("Why did my pull fail?");
+    await page.getByLabel("Paste what the client printed").fill(printed);
+    await click("Explain the failure");
+    await headline("The pull failed because “dhi” refuses our password.");
+    await inspect(page, "why");
+  });
+
+  await step("all other pages", async () => {
+    const settings = await page.goto("/ui/settings").then(() => page.locator(".filters a").evaluateAll((links) => links.map((link) => link.pathname)));
+    const others = ["adoption", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/edit", "registries/2/warm-up", "images?q=none", "gone"];
+    for (const path of [...others.map((path) => `/ui/${path}`), ...settings]) {
+      assert.equal((await page.goto(path)).status(), path === "/ui/gone" ? 404 : 200, path);
+      await inspect(page, path.slice("/ui/".length).replace(/\W+/g, "-"));
+    }
+  });
+
+  await step("while a page is late, the numbers of the last one are grey blocks", async () => {
+    await page.goto("/ui/images");
+    await page.route("/ui/cluster", () => {}, { times: 1 });
+    // Playwright would wait for the navigation, so the page itself watches it and stops it.
+    const late = await page.evaluate(() => new Promise((resolve) => {
+      const main = document.getElementById("main");
+      const state = () => ({ height: main.offsetHeight, blocks: main.querySelectorAll(".late").length });
+      const before = state();
+      const observer = new MutationObserver(() => {
+        const during = state();
+        observer.disconnect();
+        stop();
+        resolve({ before, during, after: state() });
+      });
+      observer.observe(main, { attributeFilter: ["aria-busy"] });
+      document.querySelector('#nav [href="/ui/cluster"]').click();
+    }));
+    assert.ok(late.during.blocks > 2);
+    assert.equal(late.during.height, late.before.height);
+    assert.deepEqual(late.after, late.before);
+    await page.evaluate(() => showLate(true));
+    await inspect(page, "late");
+  });
+
+  await step("without JavaScript, a token signs in and an upstream moves", async () => {
+    const plain = await newPage({ javaScriptEnabled: false });
+    await plain.goto("/ui/registries/2");
+    await plain.getByLabel("Token").fill(readFileSync(`${work}/data/admin-token`, "utf8").trim());
+    await click("Sign in", plain);
+    await click("Move dhi down", plain);
+    await plain.getByText("Moved from place 1 to 2.").waitFor();
+  });
+
+  await step("a reader sees no button that changes something, and is told why", async () => {
+    await click("Sign out");
+    await page.getByLabel("Token").fill(token);
+    await click("Sign in");
+    await click("Registries");
+    await page.getByText("Changing it takes the role maintainer.").waitFor();
+    assert.equal(await page.locator("main form[method=post]").count(), 0);
+    await click("Audit log");
+    await headline("You may not do this.");
+    await inspect(page, "denied");
+  });
+}
+
+open(`http://${HOST}`, length === "long").then((browser) => story(browser).finally(browser.close));

@@ -1,0 +1,12 @@
+//! Trials of a real cluster: nodes and gateways as processes, an S3 server, HAProxy, an upstream, and injected faults.
+
+mod history;
+mod load;
+mod network;
+mod network_tests;
+mod node_client;
+mod parts;
+mod trials;
+mod upstream;
+mod world;
+mod writers;

@@ -1,0 +1,56 @@
+//! The gateway that leads a download is killed.
+
+use tokio::time::timeout;
+
+use super::{in_short_and_long, measured};
+use crate::cluster::world::{THREE, TIMEOUT, World};
+use roadstead_testkit::wait_until;
+
+/// Gateways relay a download in pieces. This much of it may be in transit between them.
+const PIECES: u64 = 4 << 20;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_download_continues_when_its_leading_gateway_is_killed() {
+    let size = in_short_and_long(100_000_000, 1_000_000_000);
+    let mut world = World::start(THREE).await;
+    let image = world.upstream.create_image("library/large:1", 2, &[size], false).await;
+    let blob = image.largest().clone();
+    let half = size / 2;
+    world.upstream.hang(&blob, half).await;
+
+    // The gateway with the first request leads the download.
+    let first = world.load(&[&image.at(world.gateways[0].pulls)]);
+    let upstream = &world.upstream;
+    wait_until("the download begins", TIMEOUT, async || upstream.counters().await.bytes_of(&blob.digest) > 0).await;
+    let others: Vec<_> = [1, 2, 1, 2].map(|gateway| image.at(world.gateways[gateway].pulls)).to_vec();
+    let others: Vec<_> = others.iter().map(|name| world.load(&[name])).collect();
+    for gateway in [1, 2] {
+        let reading = world.read_blob(gateway, &image, &blob, half - PIECES);
+        timeout(TIMEOUT, reading).await.expect("the other gateways follow the download");
+    }
+    world.gateways[0].kill();
+
+    let cut_off = first.report(TIMEOUT).await;
+    measured!("client of the killed gateway: {:?}", cut_off.failures.keys());
+    for load in others {
+        let report = load.report(TIMEOUT).await;
+        report.assert_no_failure("a client of another gateway");
+        assert_eq!(report.resumed, 0, "the client's connection was interrupted");
+        measured!("a client of another gateway pulled in {:.1?}", report.slowest);
+    }
+    let counters = world.upstream.counters().await;
+    let sent = counters.bytes_of(&blob.digest);
+    let gets = counters.gets_of(&blob.digest);
+    measured!(
+        "the upstream sent {sent} bytes for a blob of {} bytes in {gets} responses ({:.3} times)",
+        blob.size,
+        sent as f64 / blob.size as f64
+    );
+    // The upstream sends again what the killed gateway had not relayed.
+    assert!(sent <= blob.size + 2 * PIECES, "{sent} bytes");
+
+    // The download that the followers completed is stored, and no stale lease blocks it.
+    world.upstream.take_down().await;
+    let after = image.at(world.gateways[2].pulls);
+    world.load(&[&after]).report(TIMEOUT).await.assert_no_failure("a pull without the upstream");
+}

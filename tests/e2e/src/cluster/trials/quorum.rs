@@ -1,0 +1,76 @@
+//! A majority of the nodes is down, then all of them.
+
+use super::leader::until_accepted;
+use super::{in_short_and_long, measured};
+use crate::cluster::world::{THREE, TIMEOUT, World};
+
+async fn warm_pulls(world: &mut World, names: &[String], when: &str) {
+    let pulls = in_short_and_long(1_000, 10_000).to_string();
+    let mut args = vec!["--runners", "12", "--pulls", &pulls];
+    args.extend(names.iter().map(String::as_str));
+    let report = world.load(&args).report(TIMEOUT).await;
+    report.assert_no_failure(when);
+    measured!(
+        "{} warm pulls {when} in {:.1} s, the slowest {:.2?}, none failed",
+        report.pulls,
+        report.seconds,
+        report.slowest
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pulls_succeed_without_a_quorum_and_without_any_node() {
+    let mut world = World::start(THREE).await;
+    let warm = world.upstream.create_image("library/warm:1", 10, &[30_000, 10_000], false).await;
+    let addresses: Vec<_> = world.gateways.iter().map(|gateway| gateway.pulls).collect();
+    for address in &addresses {
+        world.pull_with_clients(&warm, *address, 1, TIMEOUT).await;
+    }
+    let names: Vec<String> = addresses.iter().map(|address| warm.at(*address)).collect();
+
+    world.nodes[0].kill();
+    world.nodes[1].kill();
+    warm_pulls(&mut world, &names, "without a quorum").await;
+    // Images with several layers, at every gateway.
+    let mut cold = Vec::new();
+    for (number, address) in addresses.iter().enumerate() {
+        let image = world
+            .upstream
+            .create_image(&format!("library/cold{number}:1"), 20 + number as u64, &[3_000_000, 500_000], false)
+            .await;
+        let load = world.load(&["--runners", "4", &image.at(*address)]);
+        let report = load.report(TIMEOUT).await;
+        report.assert_no_failure("a cold pull without a quorum");
+        measured!("a cold pull without a quorum took {:.2?}", report.slowest);
+        cold.push(image);
+    }
+    // Each gateway downloads for its own clients, and only once.
+    let shared = world.upstream.create_image("library/shared:1", 30, &[2_000_000], false).await;
+    let load = world.load(&["--runners", "12", &shared.at(world.balancer)]);
+    load.report(TIMEOUT).await.assert_no_failure("cold pulls at all gateways without a quorum");
+    let downloads = world.upstream.counters().await.gets_of(&shared.largest().digest);
+    measured!("without a quorum the upstream received {downloads} requests for one layer");
+    assert!((1..=3).contains(&downloads), "{downloads} downloads of one layer by three gateways");
+    cold.push(shared);
+
+    world.nodes[2].kill();
+    warm_pulls(&mut world, &names, "without any node").await;
+
+    let World { nodes, network, sandbox, .. } = &mut world;
+    for node in nodes {
+        node.start(sandbox, network);
+    }
+    measured!("writes were accepted {:.2?} after the nodes were started", until_accepted(&world).await);
+    for image in &cold {
+        measured!("{} was recorded {:.2?} later", image.name, world.until_recorded(image).await);
+    }
+    // A restarted gateway finds the images that were fetched without a quorum.
+    world.upstream.take_down().await;
+    world.gateways[1].stop().await;
+    let World { gateways, network, sandbox, .. } = &mut world;
+    gateways[1].start(sandbox, network);
+    world.until_ready(1).await;
+    for image in cold.iter().chain([&warm]) {
+        world.pull_with_clients(image, addresses[1], 1, TIMEOUT).await;
+    }
+}

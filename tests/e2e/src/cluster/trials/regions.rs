@@ -1,0 +1,69 @@
+//! Two regions with a bucket each; the second one has a learner instead of a voter. Tests what is copied between them,
+//! and what works when they are separated.
+
+use std::fs;
+
+use super::measured;
+use crate::cluster::world::{Shape, THREE, TIMEOUT, World};
+use roadstead_testkit::wait_until;
+
+const TWO_REGIONS: Shape = Shape { region: Some("eu"), ..THREE };
+/// The index of the second region's gateway, and of its node.
+const EU: usize = 2;
+
+fn objects(world: &World, bucket: &str) -> usize {
+    let files =
+        |folder: &str| fs::read_dir(world.sandbox.path("s3").join(bucket).join(folder)).map_or(0, Iterator::count);
+    files("sha256")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_region_copies_from_the_other_and_serves_pulls_without_it() {
+    let mut world = World::start(TWO_REGIONS).await;
+    let first = world.upstream.create_image("library/first:1", 301, &[5_000_000, 40_000], false).await;
+    let second = world.upstream.create_image("library/second:1", 302, &[3_000_000, 50_000], false).await;
+    for image in [&first, &second] {
+        let from = world.gateways[0].pulls;
+        world.pull_with_clients(image, from, 3, TIMEOUT).await;
+        world.until_recorded(image).await;
+    }
+
+    // The second region copies what the first one has fetched, and keeps the copy.
+    world.upstream.reset_counters().await;
+    let eu = world.gateways[EU].pulls;
+    world.pull_with_clients(&first, eu, 3, TIMEOUT).await;
+    let requests = world.upstream.counters().await.gets();
+    assert!(requests.is_empty(), "unexpected upstream requests: {requests:?}");
+    let all = first.blobs.len() + 1;
+    wait_until("the copies are stored", TIMEOUT, async || objects(&world, "trials-eu") == all).await;
+    // Content that is not recorded when its gateway is killed is lost.
+    world.until_recorded_in("eu".parse().unwrap(), &first).await;
+    measured!("{} bytes came from the other region's bucket, none from the upstream", first.bytes());
+
+    // Without a quorum and an upstream, the learner still knows the location of the other image, and the other bucket
+    // has it.
+    world.upstream.take_down().await;
+    for node in 0..EU {
+        world.nodes[node].kill();
+    }
+    world.pull_with_clients(&second, eu, 3, TIMEOUT).await;
+    measured!("without a quorum the learner served the location of an image in the other region");
+
+    // The other region is down, including its bucket. Copies in this region are still available.
+    for gateway in 0..EU {
+        world.gateways[gateway].kill();
+    }
+    fs::remove_dir_all(world.sandbox.path("s3/trials")).unwrap();
+    fs::create_dir(world.sandbox.path("s3/trials")).unwrap();
+    for node in 0..EU {
+        let World { nodes, network, sandbox, .. } = &mut world;
+        nodes[node].start(sandbox, network);
+    }
+    world.until_leader_elected().await;
+    world.gateways[EU].kill();
+    let World { gateways, network, sandbox, .. } = &mut world;
+    gateways[EU].start(sandbox, network);
+    world.until_ready(EU).await;
+    world.pull_with_clients(&first, eu, 3, TIMEOUT).await;
+    measured!("without the other region and its bucket, copied images are served, also after a restart");
+}

@@ -1,0 +1,22 @@
+//! End-to-end tests: the built programs with real clients, registries, load balancers and disks.
+//!
+//! They need root, and each runs in namespaces of its own: `cargo xtask e2e [FILTER]`. `cargo test` does not build them.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod clients;
+mod cluster;
+mod disks;
+mod gitlab;
+mod load_balancers;
+mod load_driver;
+mod monitoring;
+mod object_stores;
+mod provider;
+mod random_histories;
+mod signatures;
+mod support;
+mod unusual_registries;
+mod web_interface;
+mod why;
+mod year;

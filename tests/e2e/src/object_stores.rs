@@ -1,0 +1,252 @@
+//! The storage suite and `roadstead serve` over real object stores: s3s-fs checks signatures, moto creates atomically, and Azurite is
+//! Microsoft's own. A proxy presents moto as Google Cloud Storage.
+
+use roadstead_loadtest::image::{Blob, Image};
+use roadstead_loadtest::registry::{Bandwidth, Config, Upstream};
+use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
+use roadstead_testkit::{Process, Roadstead, Sandbox, cargo, eventually, files, http_client, repository, run};
+use serde_json::json;
+
+use crate::support::{ADMIN_TOKEN_FILE, GATEWAY, REGISTRY_URL, pull_blob, upstream_with};
+
+const S3: &str = "127.0.0.1:9000";
+const MOTO: &str = "127.0.0.1:9001";
+const S3_SETTINGS: &str = "[storage.s3]\nbucket = 'test'\nprefix = 'cache/one'\nendpoint = 'http://127.0.0.1:9000'\nallow_http = true\n\
+                           access_key_id = 'AKID'\nsecret_access_key_file = 'secret'\n";
+const REDIRECTS: &str = "[storage.redirect]\nmode = 'auto'\nnetworks = ['127.0.0.0/8']\nmin_size = '1MiB'\n";
+/// The folder of the S3 server with the objects of the cache.
+const OBJECTS: &str = "s3/test/cache/one";
+
+/// Runs the tests of `storage/tests/it` that the filters select, against the store that the variables name.
+fn storage_suite(variables: &[(&str, &str)], filters: &str) {
+    let mut suite = cargo();
+    suite.args(["test", "--workspace", "--frozen", "--test", "it", "--"]).args(filters.split_whitespace());
+    for (name, value) in variables {
+        suite.env(format!("ROADSTEAD_TEST_{name}"), value);
+    }
+    println!("{}", run(&mut suite));
+}
+
+fn storage_suite_over_s3(address: &str, checks_signatures: &str, filters: &str) {
+    let url = format!("http://{address}");
+    let variables = [
+        ("S3", &*url),
+        ("S3_BUCKET", "test"),
+        ("S3_KEY", ACCESS_KEY),
+        ("S3_SECRET", SECRET_KEY),
+        ("S3_CHECKS", checks_signatures),
+    ];
+    storage_suite(&variables, &format!("conformance::s3 cloud:: --skip azure_is {filters}"));
+}
+
+async fn start_s3(sandbox: &Sandbox) {
+    sandbox.run("mkdir -p s3/test");
+    bucket::serve(S3, &sandbox.path("s3")).await;
+}
+
+fn start_moto(sandbox: &Sandbox) -> Process {
+    let moto = sandbox.start("moto", "moto_server -H 127.0.0.1 -p 9001");
+    sandbox.until(&format!("curl -fsS -X PUT http://{MOTO}/test"));
+    moto
+}
+
+/// An upstream, and a gateway that can be started with different stores.
+struct World {
+    upstream: Upstream,
+    image: Image,
+    sandbox: Sandbox,
+}
+
+impl World {
+    async fn new() -> Self {
+        let sandbox = Sandbox::new();
+        sandbox.write("secret", SECRET_KEY);
+        let (upstream, image) = upstream_with(Config::default(), &[100_000, 5 << 20, 20 << 20, 40 << 20]).await;
+        Self { upstream, image, sandbox }
+    }
+
+    fn serve(&self, settings: &str) -> Roadstead {
+        self.sandbox.write("serve.toml", settings);
+        self.sandbox.serve(&format!("--config serve.toml --upstream hub={}", self.upstream.url()))
+    }
+
+    fn largest(&self) -> &Blob {
+        &self.image.layers()[3]
+    }
+
+    #[track_caller]
+    fn pull(&self) {
+        self.sandbox.run(&format!("curl -fsS {REGISTRY_URL}/library/demo/manifests/1"));
+        for blob in self.image.blobs() {
+            pull_blob(&self.sandbox, blob);
+        }
+    }
+
+    fn has_files(&self, folder: &str, part_of_name: &str) -> bool {
+        files(&self.sandbox.path(folder)).iter().any(|file| file.to_string_lossy().contains(part_of_name))
+    }
+}
+
+fn url_of(blob: &Blob) -> String {
+    format!("{REGISTRY_URL}/library/demo/blobs/{}", blob.digest())
+}
+
+async fn get(blob: &Blob) -> reqwest::Response {
+    http_client().get(url_of(blob)).send().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s3_passes_the_storage_suite() {
+    let sandbox = Sandbox::new();
+    start_s3(&sandbox).await;
+    // s3s-fs has no SHA-512 keys, creates missing buckets, and denies the abort of a missing upload. moto covers these cases.
+    let skipped = "--skip both_digest_algorithms_are_supported --skip listings_contain_the_stored_objects --skip a_missing_bucket \
+                   --skip the_record_of_an_aborted_upload";
+    storage_suite_over_s3(S3, "yes", skipped);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s3_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
+    let world = World::new().await;
+    start_s3(&world.sandbox).await;
+    let large = world.largest();
+    let roadstead = world.serve(S3_SETTINGS);
+    roadstead.logged("detected the capabilities of the object store");
+    world.sandbox.run(&format!(
+        "curl -fsS {}/metrics | grep 'roadstead_storage_capability.*signed_urls.* 1$'",
+        roadstead.admin_url
+    ));
+    world.pull();
+    world.pull();
+    roadstead.stop();
+    assert!(world.has_files(&format!("{OBJECTS}/sha256"), &large.digest()[7..]));
+    assert!(!world.has_files(&format!("{OBJECTS}/uploads"), ""), "no upload is in progress");
+
+    world.upstream.stop().await;
+    let roadstead = world.serve(S3_SETTINGS);
+    world.pull();
+    assert_eq!(get(large).await.status(), 200, "redirects are off by default");
+    roadstead.stop();
+
+    let roadstead = world.serve(&format!("{S3_SETTINGS}{REDIRECTS}endpoint = 'http://localhost:9000'"));
+    let redirect = get(large).await;
+    assert_eq!(redirect.status(), 307);
+    let location = redirect.headers()["location"].to_str().unwrap();
+    assert!(
+        location.starts_with("http://localhost:9000/test/cache/one/") && location.contains("X-Amz-Signature="),
+        "{location}"
+    );
+    assert_eq!(redirect.headers()["docker-content-digest"], large.digest());
+    assert_eq!(get(&world.image.layers()[0]).await.status(), 200, "a small blob is not redirected");
+    assert_eq!(http_client().head(url_of(large)).send().await.unwrap().status(), 200);
+    world.sandbox.run(&format!("curl -fsSL -r 1000000-2000000 -o part {}", url_of(large)));
+    assert!(std::fs::read(world.sandbox.path("part")).unwrap() == large.content().bytes()[1_000_000..=2_000_000]);
+    world.pull();
+    assert!(!roadstead.stop().logged.contains("X-Amz-Signature"));
+
+    let roadstead = world.serve(&format!("{S3_SETTINGS}{}", REDIRECTS.replace("127.0.0.0", "10.0.0.0")));
+    assert_eq!(get(large).await.status(), 200, "a client of another network is not redirected");
+    roadstead.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s3_has_no_parts_left_of_the_upload_of_a_killed_gateway() {
+    let world = World::new().await;
+    start_s3(&world.sandbox).await;
+    let uploads = format!("{OBJECTS}/uploads");
+    world.upstream.set_bandwidth(Bandwidth::total(10_000_000));
+    let roadstead = world.serve(S3_SETTINGS);
+    let _client = world.sandbox.start("client", &format!("curl -s -o /dev/null {}", url_of(world.largest())));
+    eventually("the upload has begun", async || world.has_files(&uploads, &world.largest().digest()[7..])).await;
+    roadstead.kill();
+    assert!(world.has_files("s3", "/.upload"));
+
+    // Uploads are aborted a day after they began.
+    world.sandbox.run(&format!("find {uploads} -type f -exec touch -d '2 days ago' {{}} +"));
+    let roadstead = world.serve(S3_SETTINGS);
+    world.sandbox.run(&format!(
+        "curl -fsS -X POST -H \"PRIVATE-TOKEN: $(cat {ADMIN_TOKEN_FILE})\" http://{GATEWAY}/api/v1/storage/gc"
+    ));
+    roadstead.logged("unfinished uploads of stopped gateways were aborted");
+    assert!(!world.has_files("s3", "/.upload") && !world.has_files(&uploads, ""));
+    pull_blob(&world.sandbox, world.largest());
+    roadstead.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s3_that_is_down_does_not_stop_pulls_but_a_wrong_secret_ends_the_start() {
+    let world = World::new().await;
+    let roadstead = world.serve(S3_SETTINGS);
+    roadstead.logged("the object store cannot be reached");
+    world.pull();
+    assert!(!roadstead.stop().logged.contains(SECRET_KEY));
+
+    start_s3(&world.sandbox).await;
+    world.sandbox.write("secret", "wrong-secret");
+    let printed = world.sandbox.fails("roadstead serve --config serve.toml");
+    assert!(printed.contains("the store refuses the signature") && !printed.contains("wrong-secret"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emulated_s3_with_atomic_creates_passes_the_storage_suite() {
+    let sandbox = Sandbox::new();
+    let _moto = start_moto(&sandbox);
+    storage_suite_over_s3(MOTO, "no", "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emulated_azure_passes_the_storage_suite() {
+    // Azurite's default account.
+    const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
+    const URL: &str = "http://127.0.0.1:10000/devstoreaccount1";
+    let sandbox = Sandbox::new();
+    let _azurite = sandbox.start(
+        "azurite",
+        "node $NODE_PATH/.bin/azurite-blob --inMemoryPersistence --skipApiVersionCheck --disableTelemetry",
+    );
+    let create_container = format!(
+        "const {{ BlobServiceClient, StorageSharedKeyCredential }} = require('@azure/storage-blob'); \
+         new BlobServiceClient('{URL}', new StorageSharedKeyCredential('devstoreaccount1', '{KEY}')).createContainer('test')"
+    );
+    sandbox.until(&format!("curl -s {URL}"));
+    sandbox.run(&format!("node -e \"{create_container}\""));
+    let variables =
+        [("AZURE", URL), ("AZURE_ACCOUNT", "devstoreaccount1"), ("AZURE_CONTAINER", "test"), ("AZURE_KEY", KEY)];
+    storage_suite(&variables, "conformance::azure cloud::azure cloud::a_signed_url");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emulated_google_cloud_storage_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
+    const GCS: &str = "http://127.0.0.1:9002";
+    let world = World::new().await;
+    let sandbox = &world.sandbox;
+    let _moto = start_moto(sandbox);
+    let _proxy =
+        sandbox.start("gcs", &format!("python3 '{}' 9002 {MOTO}", repository("tests/e2e/gcs_proxy.py").display()));
+    sandbox.until(&format!("curl -s {GCS}"));
+    // The client signs its own tokens with the key of a service account.
+    let key = sandbox.run("openssl genpkey -algorithm RSA");
+    sandbox.write(
+        "key.json",
+        &json!({ "private_key": key, "private_key_id": "1", "client_email": "roadstead@example.com" }).to_string(),
+    );
+    let settings = format!(
+        "[storage.gcs]\nbucket = 'test'\nprefix = 'gcs'\nendpoint = '{GCS}'\nallow_http = true\ncredentials_file = 'key.json'\n"
+    );
+
+    let roadstead = world.serve(&settings);
+    assert!(roadstead.logged("capabilities=signed_urls").contains("bucket=gs://test/gcs"));
+    world.pull();
+    roadstead.stop();
+    let objects = sandbox.run(&format!("curl -fsS --oauth2-bearer any '{GCS}/test?list-type=2&prefix=gcs/'"));
+    assert!(objects.contains(&format!("gcs/sha256/{}", &world.largest().digest()[7..])));
+
+    world.upstream.stop().await;
+    let roadstead = world.serve(&settings);
+    world.pull();
+    roadstead.stop();
+    let roadstead = world.serve(&(settings + REDIRECTS));
+    assert_eq!(get(world.largest()).await.status(), 307);
+    world.pull();
+    roadstead.stop();
+}

@@ -1,0 +1,76 @@
+//! `roadstead export --format terraform`.
+
+use serde_json::{Value, json};
+
+use super::{World, assert_contains, fields};
+
+/// What a team could write to attack the admin who exports it.
+const HOSTILE: &str = "a \"b\" \\ ${file(\"/etc/passwd\")} $${x} %{if true} %%{y} \\${z} é\nEOT\n}";
+
+/// Creates an object of each kind. Returns the token of a maintainer.
+fn configure(world: &World) -> Value {
+    let post = |path: &str, body| world.api("POST", path, body);
+    world.sandbox.run("openssl req -x509 -newkey ed25519 -nodes -subj /CN=ca -out ca.pem -keyout ca.key");
+    let group = &post("/api/v1/groups", json!({ "path": "1st/team" }))["id"];
+    let path = format!("/api/v4/groups/{group}/-/virtual_registries");
+    let registry =
+        &post(&format!("{path}/container/registries"), json!({ "name": "${ci}", "description": HOSTILE }))["id"];
+    let upstream = json!({
+        "name": "twin", "url": "https://a.example", "description": HOSTILE, "username": "u", "password": "stored-password",
+        "rules": [{ "effect": "deny", "image": "a/*", "tag": "1.*", "instead": "b", "reason": "${no}" }, { "effect": "allow", "image": "**" }],
+        "owns": ["a/**"], "on_error": "next", "cache_validity_seconds": 0, "ca": world.sandbox.read("ca.pem") + "\n",
+        "stands_for": "quay.io", "token_host": "git.example", "hardened": true, "counterparts": ["a:* = b:1"],
+    });
+    post(&format!("/api/v1/registries/{registry}/upstreams"), upstream);
+    post("/api/v1/upstreams", json!({ "group_id": group, "name": "twin", "url": "https://b.example" }));
+    post("/api/v1/registry_upstreams", json!({ "registry_id": registry, "upstream_id": 1 }));
+    world.api(
+        "PUT",
+        &format!("/api/v1/registries/{registry}/warm_up"),
+        json!({ "images": ["a:1", "b"], "every_hours": 2 }),
+    );
+    post(&format!("{path}/cleanup/policy"), json!({ "cadence": 30 }));
+    let provider = json!({ "name": "k", "kind": "generic", "issuer": "https://i.example", "audience": "a" });
+    let provider = &post("/api/v1/identity_providers", provider)["id"];
+    let claims = json!({ "for": "a*", "kubernetes.io/${x}": "b" });
+    post(
+        "/api/v1/claim_rules",
+        json!({ "provider_id": provider, "group_id": group, "role": "reader", "claims": claims }),
+    );
+    let rules = json!([{ "project": "a/**", "group_id": group, "role": "reader" }]);
+    world.api("PUT", "/api/v1/gitlab", json!({ "url": "https://g.example", "rules": rules }));
+    post(
+        "/api/v1/tokens",
+        json!({ "group_id": group, "name": "lead", "role": "maintainer", "expires_at": "2999-01-01" }),
+    )["token"]
+        .take()
+}
+
+fn export(world: &World) -> String {
+    world.sandbox.run("roadstead export --format terraform >main.tf; terraform fmt -check -diff");
+    world.sandbox.read("main.tf")
+}
+
+#[test]
+fn everything_is_imported_without_a_change_and_can_be_destroyed() {
+    let world = World::start();
+    configure(&world);
+    let code = export(&world);
+    assert!(!code.contains("stored-password"));
+    assert_contains(&code, "roadstead_upstream.default_docker_hub.id");
+    assert_contains(&world.apply(), "14 imported, 0 added, 0 changed, 0 destroyed");
+    world.terraform("destroy -auto-approve");
+    assert_eq!(fields(&world.list("tokens"), "name"), ["admin"]);
+    assert!(world.list("upstreams").is_empty());
+}
+
+#[test]
+fn a_maintainer_exports_and_manages_the_own_group() {
+    let world = World::start();
+    world.sandbox.set("ROADSTEAD_TOKEN", configure(&world).as_str().unwrap());
+    export(&world);
+    world.edit("every_hours = 2", "every_hours = 3");
+    assert_contains(&world.apply(), "5 imported, 0 added, 1 changed, 0 destroyed");
+    world.terraform("destroy -auto-approve");
+    assert_eq!(fields(&world.list("upstreams"), "name"), ["docker-hub", "mcr", "quay"]);
+}

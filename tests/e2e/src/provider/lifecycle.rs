@@ -1,0 +1,81 @@
+//! Changes that would lose something, or hide a difference.
+
+use serde_json::json;
+
+use super::{World, assert_contains};
+
+const CODE: &str = r#"
+resource "roadstead_group" "team" {
+  path = "team"
+}
+resource "roadstead_upstream" "private" {
+  group_id = roadstead_group.team.id
+  name = "private"
+  description = "first"
+  url = "https://PRIVATE.example/"
+  owns = ["team/**"]
+  lifecycle { ignore_changes = [rules] }
+}
+resource "roadstead_registry" "ci" {
+  group_id = roadstead_group.team.id
+  name = "ci"
+  upstream_ids = [roadstead_upstream.private.id, 1]
+}
+resource "roadstead_token" "ci" {
+  group_id = roadstead_group.team.id
+  name = "ci"
+  expires_at = "2999-01-01"
+}
+"#;
+
+fn applied() -> World {
+    let world = World::start();
+    world.write(CODE);
+    world.terraform("apply -auto-approve");
+    world
+}
+
+#[test]
+fn an_apply_keeps_ignored_changes_and_hides_no_others() {
+    let world = applied();
+    let upstream = world.path_of("upstreams", "private");
+    world.api("PATCH", &upstream, json!({ "rules": [{ "effect": "deny", "image": "team/old" }] }));
+    world.edit("first", "second");
+    world.edit("2999-01-01", "2999-01-01T00:00:00Z");
+    assert_contains(&world.terraform("plan -out=saved.plan"), "0 to add, 1 to change, 0 to destroy");
+    world.api(
+        "PATCH",
+        &world.path_of("registries", "ci"),
+        json!({ "anonymous_pull": true, "open_shared_upstreams": true }),
+    );
+    world.terraform("apply saved.plan");
+    assert_eq!(world.get(&upstream)["rules"][0]["image"], "team/old");
+    assert_contains(&world.terraform("plan"), "0 to add, 1 to change, 0 to destroy");
+}
+
+#[test]
+fn what_would_break_pulls_is_refused() {
+    let world = applied();
+    world.edit(r#"path = "team""#, r#"path = "renamed""#);
+    assert_contains(&world.terraform_ends_with(1, "plan"), "path cannot be changed");
+    world.write(&CODE.replace("2999-01-01", "2020-01-01"));
+    assert_contains(&world.terraform_ends_with(1, "plan"), "expires_at must be in the future");
+    world.write(CODE);
+    assert_contains(&world.only_error("apply -auto-approve -replace=roadstead_upstream.private"), "still uses it");
+    assert_eq!(world.upstreams_of("ci"), ["private", "docker-hub"]);
+}
+
+#[test]
+fn objects_of_another_server_with_the_same_ids_are_left_alone() {
+    let mut world = applied();
+    let ours = world.path_of("upstreams", "private");
+    world.start_without_data();
+    let theirs = world.api(
+        "POST",
+        "/api/v1/upstreams",
+        json!({ "group_id": 1, "name": "theirs", "url": "https://theirs.example" }),
+    );
+    assert_eq!(world.path_of("upstreams", "theirs"), ours);
+    assert_contains(&world.terraform("apply -auto-approve"), "4 added, 0 changed, 0 destroyed");
+    assert_eq!(world.get(&ours), theirs);
+}

@@ -1,0 +1,165 @@
+//! What is recorded in a run: changes, statements of registries, and answers of gateways.
+
+use std::fmt;
+use std::ops::Range;
+
+use http::Method;
+
+use crate::plan::{Change, Product};
+use crate::settings::{Repository, Seconds, Settings};
+
+/// What a request names within a repository. Content is named by its number in the catalog.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Target {
+    Tag(usize),
+    Manifest(usize),
+    Blob(usize),
+    Tags,
+    Referrers(usize),
+}
+
+/// What a response of a registry means, by the table "What an answer means" of `upstreams.md`.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Meaning {
+    /// The number of the content, or the elements of a list.
+    Here(Vec<usize>),
+    NotHere,
+    /// Not here, and a cached copy is no longer served.
+    Forbidden,
+    Refused,
+    Fault(Fault),
+    /// A step of a sign-in, or another response that says nothing about content.
+    Nothing,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Fault {
+    /// 5xx or no connection.
+    Outage,
+    Timeout,
+    RateLimited(Seconds),
+    CredentialsRefused,
+    /// A body, or a header that describes it, is wrong.
+    Damage,
+    Other,
+}
+
+/// A response of a registry to a gateway.
+#[derive(Debug)]
+pub(crate) struct Statement {
+    pub at: Seconds,
+    pub upstream: usize,
+    pub registry: usize,
+    pub method: Method,
+    /// `None` for `/v2/`, and for a token without a repository.
+    pub repository: Option<Repository>,
+    /// `None` also for a token.
+    pub target: Option<Target>,
+    pub meaning: Meaning,
+    /// The requested bytes of a blob that the body has.
+    pub bytes: Range<u64>,
+}
+
+/// A request of a client.
+#[derive(Debug, Clone)]
+pub(crate) struct Question {
+    pub gateway: usize,
+    pub virtual_registry: usize,
+    pub method: Method,
+    pub repository: Repository,
+    pub target: Target,
+    pub range: Option<Range<usize>>,
+    pub has_token: bool,
+    /// The manifest that the client has just received, and that names the target.
+    pub parent: Option<usize>,
+}
+
+/// A response of a gateway to a client.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub began: Seconds,
+    pub ended: Seconds,
+    pub question: Question,
+    /// 0 without a complete response.
+    pub status: u16,
+    /// As in [`Meaning::Here`]. `None` for an error, and for bytes or headers that belong to no content.
+    pub content: Option<Vec<usize>>,
+    /// Whether it has a wrong byte or size of a blob, but nothing that waits for the digest check.
+    pub is_damaged: bool,
+    pub cache_status: String,
+    pub age: Option<Seconds>,
+    pub retry_after: Option<Seconds>,
+    /// Whether it has `Cache-Control: no-store`.
+    pub is_partial: bool,
+    pub error: String,
+}
+
+/// A change that was made, and the settings after it.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub began: Seconds,
+    pub ended: Seconds,
+    pub upstream: usize,
+    pub change: Change,
+    pub settings: Settings,
+}
+
+/// Everything that happened in a run. Its text has one line for each event, in order.
+#[derive(Debug, Default)]
+pub struct History {
+    pub(crate) products: Vec<Product>,
+    pub(crate) steps: Vec<Step>,
+    pub(crate) statements: Vec<Statement>,
+    pub(crate) answers: Vec<Answer>,
+}
+
+impl History {
+    /// The number of answers to clients.
+    pub fn answers(&self) -> usize {
+        self.answers.len()
+    }
+}
+
+impl fmt::Display for Statement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { at, upstream, registry, method, meaning, bytes, .. } = self;
+        let target = self.target.map_or("sign-in".to_owned(), |target| format!("{target:?}"));
+        let repository = self.repository.unwrap_or("-");
+        write!(f, "{at:.3} upstream {upstream} at r{registry}: {method} {repository} {target}: {meaning:?}")?;
+        if bytes.is_empty() { Ok(()) } else { write!(f, ", bytes {bytes:?}") }
+    }
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { began, ended, status, cache_status, error, .. } = self;
+        let Question { gateway, virtual_registry, method, repository, target, .. } = &self.question;
+        write!(
+            f,
+            "{began:.3}..{ended:.3} gateway {gateway}: {method} {virtual_registry}/{repository} {target:?}: {status} "
+        )?;
+        match &self.content {
+            Some(content) => write!(f, "{content:?} {cache_status}, age {:?}", self.age),
+            None => write!(f, "{error}, retry after {:?}", self.retry_after),
+        }
+    }
+}
+
+impl fmt::Display for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(Step { settings, .. }) = self.steps.first() {
+            writeln!(f, "orders {:?}", settings.orders)?;
+            for (upstream, product) in settings.upstreams.iter().zip(&self.products) {
+                writeln!(f, "{upstream:?} {product:?}")?;
+            }
+        }
+        let steps = self.steps.iter().map(|Step { began, ended, upstream, change, .. }| {
+            (*began, format!("{began:.3}..{ended:.3} change of upstream {upstream}: {change:?}"))
+        });
+        let statements = self.statements.iter().map(|statement| (statement.at, statement.to_string()));
+        let answers = self.answers.iter().map(|answer| (answer.ended, answer.to_string()));
+        let mut lines: Vec<_> = steps.chain(statements).chain(answers).collect();
+        lines.sort_by(|a, b| a.0.total_cmp(&b.0));
+        lines.iter().try_for_each(|(_, line)| writeln!(f, "{line}"))
+    }
+}

@@ -1,0 +1,223 @@
+//! No error is sent where an answer or a copy is promised.
+
+use http::Method;
+use serde_json::Value;
+
+use super::case::{
+    Case, FAULT_CACHED, LOOKUP, MINUTE, SPREAD, STAGGER, empties_cache, is_denial, is_here, is_not_here,
+    stores_credentials,
+};
+use super::{AnswerPromise, Promise, only_if};
+use crate::cluster::REQUEST_TIMEOUT;
+use crate::history::{Answer, Fault, Meaning, Target};
+use crate::settings::Upstream;
+
+pub(super) const PROMISES: &[AnswerPromise] = &[
+    Promise {
+        name: "not found",
+        quote: "not cached, no upstream has it | 404; cached for 10 s … If the image has moved, delete its old cache entry",
+        check: not_found,
+    },
+    Promise {
+        name: "fault",
+        quote: "not cached, an upstream fails | 429, 502, 503 or 504 with `Retry-After` … \
+                Only content that is requested by digest is then taken from the next upstream that has it … \
+                from the last upstream, 404 with `Retry-After` … New credentials are used at once. … \
+                The wait ends at all gateways within two seconds if a sign-in with these credentials works … \
+                a client that disconnects does not cancel the download … the download continues at the same byte",
+        check: fault,
+    },
+    Promise {
+        name: "form of errors",
+        quote: "Errors have the format of the distribution specification.",
+        check: |case| {
+            only_if(case.answer.status >= 400 && case.question.method == Method::GET)?;
+            let error = serde_json::from_str::<Value>(&case.answer.error);
+            Some(error.is_ok_and(|error| error["errors"][0]["code"].is_string()))
+        },
+    },
+    Promise {
+        name: "remaining wait",
+        quote: "after a 429, clients get 429 with the remaining time in `Retry-After` … with `Retry-After: 1`",
+        check: remaining_wait,
+    },
+    Promise {
+        name: "copy of a tag",
+        quote: "the cached copy, for up to seven more days … the cached copy, for a day (`on_not_found`) … \
+                If a higher upstream fails during that lookup, the cached copy is served. … \
+                Each pull selects among the copies by the order and the rules that apply then.",
+        check: copy_of_tag,
+    },
+    Promise {
+        name: "copy by digest",
+        quote: "Content that is addressed by digest never becomes stale and is not revalidated. … \
+                A layer that images of two upstreams have is recorded for both when it is pulled",
+        check: copy_by_digest,
+    },
+    Promise {
+        name: "copy of a list",
+        quote: "While an upstream is unavailable, its last list is served",
+        check: copy_of_list,
+    },
+    Promise {
+        name: "copy of referrers",
+        quote: "the last answer is served without a time limit, also after a restart",
+        check: copy_of_referrers,
+    },
+    Promise {
+        name: "hit",
+        quote: "the tag is fresh | from the cache, without an upstream request | `hit`",
+        check: hit,
+    },
+    Promise {
+        name: "short wait",
+        quote: "A request for which a stale copy exists waits at most two seconds for the upstream lookup. … it is four seconds",
+        check: |case| {
+            only_if(case.is_for_tag() && case.answer.cache_status.contains("ttl="))?;
+            let waited = case.answer.ended - case.answer.began;
+            // A younger copy did not exist when the request arrived: another gateway has fetched it meanwhile.
+            only_if(case.answer.age.is_none_or(|age| age >= waited.floor()))?;
+            Some(waited <= 4.0 + case.tolerance)
+        },
+    },
+];
+
+fn is_refused(case: &Case<'_>, upstream: &Upstream) -> bool {
+    case.is_within(FAULT_CACHED, case.last_said(upstream, |said| *said == Meaning::Refused))
+}
+
+fn is_refusal(case: &Case<'_>) -> bool {
+    case.answer.status == 403 && case.candidates.iter().any(|upstream| is_refused(case, upstream))
+}
+
+fn not_found(case: &Case<'_>) -> Option<bool> {
+    only_if(matches!(case.answer.status, 403 | 404) && case.answer.retry_after.is_none() && !is_refusal(case))?;
+    // If a rule has excluded an upstream, the client is told so.
+    let has_rule = case.settings.upstreams.iter().any(|upstream| upstream.denies == Some(case.question.repository));
+    let lacking: Vec<_> = case.candidates.iter().take_while(|upstream| case.lacks(upstream)).collect();
+    let is_missing =
+        lacking.len() == case.candidates.len() || lacking.iter().any(|upstream| case.may_hold_name(upstream));
+    Some(is_missing && (case.answer.status == 404 || has_rule))
+}
+
+fn fault(case: &Case<'_>) -> Option<bool> {
+    let Answer { status, retry_after, .. } = *case.answer;
+    only_if(!matches!(status, 200..=399 | 401 | 403 | 404) || retry_after.is_some())?;
+    let fails = case.candidates.iter().any(|upstream| case.fails(upstream));
+    // The upstream has stated a wrong size.
+    only_if(!(status == 416 && case.was_damaged()))?;
+    if status == 0 {
+        let has_hung = case.answer.ended - case.answer.began >= REQUEST_TIMEOUT.as_secs_f64();
+        // The headers of a blob may be sent before its upstream fails, or no longer has it.
+        let is_withdrawn = |upstream: &&Upstream| case.last_said(upstream, |said| !is_here(said)) >= case.answer.began;
+        let has_cause = fails || case.was_damaged() || case.candidates.iter().any(is_withdrawn);
+        return Some(has_cause && !has_hung && matches!(case.question.target, Target::Blob(_)));
+    }
+    let ends_lookup = |upstream: &Upstream| {
+        (case.fails(upstream) && !upstream.skips_faults && !case.is_for_digest()) || case.may_hold_name(upstream)
+    };
+    // A request may join a lookup that has passed an upstream before.
+    let is_passed = |upstream: &Upstream| {
+        case.failed_within(LOOKUP, upstream) || case.is_within(MINUTE, case.last_said(upstream, is_not_here))
+    };
+    let passed: Vec<_> = case.candidates.iter().take_while(|upstream| is_passed(upstream)).collect();
+    let is_unavoidable = passed.len() == case.candidates.len()
+        || passed.iter().any(|upstream| ends_lookup(upstream))
+        || matches!(case.question.target, Target::Referrers(_));
+    Some(fails && is_unavoidable && matches!(status, 404 | 429 | 502..=504) && retry_after.is_some())
+}
+
+fn remaining_wait(case: &Case<'_>) -> Option<bool> {
+    let remaining = case.answer.retry_after.filter(|wait| case.answer.status == 429 && *wait > 1.0)?;
+    let mut faults = case.candidates.iter().flat_map(|upstream| case.faults(upstream));
+    // The header is rounded up.
+    Some(faults.any(
+        |(at, fault)| matches!(fault, Fault::RateLimited(wait) if case.is_within(wait + STAGGER + 1.0 - remaining, at)),
+    ))
+}
+
+fn copy_of_tag(case: &Case<'_>) -> Option<bool> {
+    only_if(case.is_for_tag() && case.is_error() && !is_refusal(case))?;
+    let holder = case.candidates.iter().find(|upstream| case.may_hold_name(upstream))?;
+    let confirmed = case.deliveries(holder).next()?.1.at;
+    if case.above(holder).next().is_some() {
+        let served = case.served_before(case.answer.began - SPREAD).next()?;
+        let deleted = case.last_step(|step| case.deletes_entry(step.change)).end;
+        only_if(case.confirmation(served)?.upstream == holder.number && served.began > deleted)?;
+    }
+    let serves_deleted = holder.serves_deleted && case.last_change(holder, stores_credentials).end < confirmed;
+    let ends_copy = |said: &Meaning| is_denial(said) || (is_not_here(said) && !serves_deleted);
+    let deleted = case.last_change(holder, |change| empties_cache(change) || case.deletes_entry(change)).end;
+    // A gateway counts from the start of the lookup.
+    let is_too_old = case.answer.ended > confirmed - LOOKUP + holder.validity + holder.stale_if_error;
+    Some(is_too_old || deleted > confirmed || case.last_said(holder, ends_copy) > confirmed)
+}
+
+/// Content that a client got as a part of an upstream's image stays available, whatever happens to other upstreams.
+fn copy_by_digest(case: &Case<'_>) -> Option<bool> {
+    only_if(case.is_for_digest() && case.answer.status != 0 && case.answer.cache_status != "hit")?;
+    let is_cached = |upstream: &Upstream, earlier: &Answer| {
+        let deleted = case.last_change(upstream, |change| empties_cache(change) || case.deletes_entry(change)).end;
+        let manifest = match earlier.question.target {
+            Target::Manifest(manifest) => Some(manifest),
+            _ => earlier.question.parent,
+        };
+        let has_sent_manifest = case.history.statements.iter().any(|said| {
+            said.registry == upstream.registry
+                && (deleted..earlier.ended).contains(&said.at)
+                && matches!(&said.meaning, Meaning::Here(sent) if sent == manifest.as_slice())
+        });
+        // If the client got the copy of another upstream, this one is asked in the background, at most once a minute.
+        let meanwhile = earlier.began - SPREAD..earlier.ended + SPREAD;
+        has_sent_manifest
+            && case.failing_until(upstream, meanwhile.end) < meanwhile.start - MINUTE
+            && case.last_step(|step| step.began < meanwhile.end).end < meanwhile.start
+            && case.statements(upstream).all(|said| is_here(&said.meaning) || said.at > meanwhile.end)
+    };
+    let mut pulls = case.earlier().filter(|Answer { question, content, .. }| {
+        question.target == case.question.target && question.method == Method::GET && content.is_some()
+    });
+    Some(!pulls.any(|earlier| case.candidates.iter().any(|upstream| is_cached(upstream, earlier))))
+}
+
+fn copy_of_list(case: &Case<'_>) -> Option<bool> {
+    only_if(case.question.target == Target::Tags && case.is_error())?;
+    let first = case.candidates.first()?;
+    let (earlier, said) =
+        case.deliveries(first).find(|(earlier, _)| earlier.question.gateway == case.question.gateway)?;
+    only_if(earlier.began > case.unchanged_since() && !earlier.cache_status.contains("ttl="))?;
+    Some(
+        case.answer.ended > earlier.began + first.stale_if_error
+            || case.last_said(first, |said| !is_here(said)) > said.at - MINUTE,
+    )
+}
+
+fn copy_of_referrers(case: &Case<'_>) -> Option<bool> {
+    only_if(matches!(case.question.target, Target::Referrers(_)) && case.is_error() && !is_refusal(case))?;
+    let has_copy = |upstream: &Upstream| {
+        let deleted = case.last_change(upstream, |change| empties_cache(change) || case.deletes_entry(change)).end;
+        case.deliveries(upstream).next().is_some_and(|(earlier, said)| {
+            earlier.content.as_ref().is_some_and(|list| !list.is_empty())
+                && said.at > deleted.max(case.last_said(upstream, |said| !is_here(said)))
+        })
+    };
+    Some(case.candidates.is_empty() || !case.candidates.iter().all(|upstream| has_copy(upstream)))
+}
+
+fn hit(case: &Case<'_>) -> Option<bool> {
+    // While a gateway extends the validity, it does not look for the later confirmation of another one.
+    let is_hit = matches!(case.answer.cache_status.as_str(), "hit" | "hit; detail=rate_budget");
+    only_if(case.is_for_tag() && !is_hit && !matches!(case.answer.status, 0 | 401))?;
+    let first = case.candidates.first()?;
+    let confirmed = case.deliveries(first).next()?.1.at;
+    only_if(confirmed > case.unchanged_since() && case.last_said(first, |said| !is_here(said)) < confirmed)?;
+    // A gateway counts from the start of the lookup, which other upstreams may have delayed.
+    let was_delayed =
+        case.settings.upstreams.iter().any(|upstream| case.failing_until(upstream, confirmed) > confirmed);
+    // The lookup of another gateway may hang and keep its lease. The confirmation is recorded only after that.
+    only_if(!(was_delayed && case.answer.cache_status.contains("ttl=-") && case.is_within(LOOKUP, confirmed)))?;
+    let was_deleted = |earlier: &Answer| earlier.question.parent.is_some() && earlier.status >= 403;
+    let validity =
+        if case.history.answers.iter().any(was_deleted) { first.validity.min(MINUTE) } else { first.validity };
+    Some(case.answer.ended > confirmed + validity - if was_delayed { LOOKUP } else { case.tolerance })
+}

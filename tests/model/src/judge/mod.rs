@@ -1,0 +1,70 @@
+//! The promises. Each quotes the documentation, and has a function that tells whether it was kept.
+
+mod availability;
+mod case;
+mod safety;
+mod upstream_requests;
+
+use std::time::Duration;
+
+use self::case::Case;
+use crate::history::{Answer, History};
+use crate::plan::Change;
+
+struct Promise<F> {
+    name: &'static str,
+    /// From `upstreams.md`, `serve.md` or the README. " … " separates passages.
+    quote: &'static str,
+    /// Returns whether the promise was kept, or `None` if it does not apply.
+    check: F,
+}
+
+type AnswerPromise = Promise<fn(&Case<'_>) -> Option<bool>>;
+
+/// Describes the first violation of each promise. `tolerance` is added to all promised times: it is how long the work of
+/// a gateway may take, and a change until it has reached all gateways.
+pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
+    let tolerance = tolerance.as_secs_f64();
+    let answers = history.answers.iter().filter(|answer| !is_lost_in_restart(history, answer));
+    let cases: Vec<Vec<Case<'_>>> = answers.map(|answer| Case::all(history, answer, tolerance)).collect();
+    let mut violations = Vec::new();
+    for Promise { name, quote, check } in safety::PROMISES.iter().chain(availability::PROMISES) {
+        let broken = cases.iter().find(|cases| cases.iter().all(|case| check(case) == Some(false)));
+        violations.extend(broken.map(|cases| format!("{name}: {}\n  \"{quote}\"", cases[0].answer)));
+    }
+    for Promise { name, quote, check } in upstream_requests::PROMISES {
+        let broken = history.statements.iter().find(|statement| check(history, statement, tolerance) == Some(false));
+        violations.extend(broken.map(|statement| format!("{name}: {statement}\n  \"{quote}\"")));
+    }
+    violations
+}
+
+/// Whether the request came while its gateway was not ready. A load balancer would have sent it to the other one.
+fn is_lost_in_restart(history: &History, answer: &Answer) -> bool {
+    let mut restarts = history.steps.iter().filter(|step| step.change == Change::Restart(answer.question.gateway));
+    matches!(answer.status, 0 | 503) && restarts.any(|step| step.began <= answer.ended && answer.began <= step.ended)
+}
+
+/// Ends a check if its promise does not apply.
+fn only_if(condition: bool) -> Option<()> {
+    condition.then_some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_promise_is_in_the_documentation() {
+        let pages = [
+            include_str!("../../../../docs/operators/upstreams.md"),
+            include_str!("../../../../docs/operators/serve.md"),
+            include_str!("../../../../README.md"),
+        ];
+        let text = pages.concat().split_whitespace().collect::<Vec<_>>().join(" ");
+        let of_answers = safety::PROMISES.iter().chain(availability::PROMISES).map(|promise| promise.quote);
+        let quotes = of_answers.chain(upstream_requests::PROMISES.iter().map(|promise| promise.quote));
+        let missing: Vec<_> = quotes.flat_map(|quote| quote.split(" … ")).filter(|part| !text.contains(part)).collect();
+        assert!(missing.is_empty(), "change the model together with the documentation: {missing:#?}");
+    }
+}

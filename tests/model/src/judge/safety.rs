@@ -1,0 +1,266 @@
+//! No answer is wrong, too old or forbidden.
+
+use http::Method;
+
+use super::case::{
+    Case, LOOKUP, MINUTE, NEVER, NOT_HERE_CACHED, SPREAD, empties_cache, is_denial, is_here, is_not_here,
+};
+use super::{AnswerPromise, Promise, only_if};
+use crate::history::{Answer, Fault, Meaning, Statement, Target};
+use crate::plan::Change;
+use crate::registry::BUDGET_WINDOW;
+use crate::settings::{Seconds, Upstream};
+
+pub(super) const PROMISES: &[AnswerPromise] = &[
+    Promise {
+        name: "token",
+        quote: "every pull needs a token",
+        check: |case| (case.answer.status != 0).then_some(case.question.has_token != (case.answer.status == 401)),
+    },
+    Promise {
+        name: "allowed source",
+        quote: "from the first upstream that has it … Only this upstream is asked for these images",
+        check: allowed_source,
+    },
+    Promise {
+        name: "damaged blob",
+        quote: "The last 64 KiB are sent after the digest has been verified. On a mismatch the connection is aborted and nothing is stored.",
+        check: |case| case.answer.is_damaged.then(|| case.was_damaged() && case.answer.cache_status != "hit"),
+    },
+    Promise {
+        name: "fresh",
+        quote: "A tag is fresh for its upstream's validity … counted from the upstream's last confirmation. … \
+                tag past its validity, upstream fails or is slow (2 s) | from the cache, for `stale_if_error` … \
+                tag past its validity, upstream says it is gone | from the cache for a day … \
+                the validity of tags increases linearly, up to four times its configured value",
+        check: fresh,
+    },
+    Promise {
+        name: "age",
+        quote: "`Age` is the time in seconds since the upstream last confirmed the digest of a tag. … \
+                For a tag that is gone, it may count from the first answer that said so.",
+        check: age,
+    },
+    Promise {
+        name: "used-up budget",
+        quote: "If nothing is left, tags stay valid until the window of the budget ends.",
+        check: used_up_budget,
+    },
+    Promise {
+        name: "deleted image",
+        quote: "that pull fails with 404; the next one asks the upstream for the tag, at most once a minute",
+        check: deleted_image,
+    },
+    Promise {
+        name: "denied copy",
+        quote: "a cached copy of the tag is no longer served … no other upstream is asked, and no cached copy is served",
+        check: denied_copy,
+    },
+    Promise {
+        name: "no going back",
+        quote: "Two seconds later, none of them serves the earlier image, not even as a stale copy.",
+        check: no_going_back,
+    },
+    Promise {
+        name: "order",
+        quote: "After \"not here\", Roadstead asks the next upstream of the registry. After a fault it does not … \
+                the next pull of each tag asks the higher upstreams again … \
+                If such a request fails or is refused, the earlier answer of that upstream still counts.",
+        check: order,
+    },
+    Promise {
+        name: "delivered name",
+        quote: "a tag that an upstream delivered once is not pulled from a lower upstream while the tag's cache entry exists",
+        check: delivered_name,
+    },
+    Promise {
+        name: "higher upstream",
+        quote: "Pulls trigger background requests to the higher upstreams: after 5 s, then at intervals that double … \
+                As soon as a higher upstream has the tag, its image is served.",
+        check: higher_upstream,
+    },
+    Promise {
+        name: "tag list",
+        quote: "cached for a minute … the complete, sorted list of the first upstream that has the repository",
+        check: tag_list,
+    },
+    Promise {
+        name: "referrers",
+        quote: "cached for a minute … `referrers` returns the union over the registry's upstreams. … \
+                the list contains the results of the others and has `Cache-Control: no-store`",
+        check: referrers,
+    },
+];
+
+fn is_stale(answer: &Answer) -> bool {
+    answer.cache_status.contains("ttl=")
+}
+
+fn tag_source<'a>(case: &Case<'a>) -> Option<(&'a Upstream, Seconds)> {
+    only_if(case.is_for_tag())?;
+    case.source()
+}
+
+/// The bytes are right, and an upstream that the settings allow has had them under this name since its cache was emptied.
+fn allowed_source(case: &Case<'_>) -> Option<bool> {
+    only_if((200..400).contains(&case.answer.status) && !case.answer.is_damaged)?;
+    let Some(content) = case.answer.content.clone().map(Meaning::Here) else { return Some(false) };
+    // The size of a blob is also known from the manifest that names it.
+    let is_size = case.is_for_digest() && case.question.method == Method::HEAD;
+    only_if(!is_size && !matches!(case.question.target, Target::Referrers(_)))?;
+    Some(case.candidates.iter().any(|upstream| {
+        case.last_said(upstream, |said| *said == content) > case.last_change(upstream, empties_cache).start
+    }))
+}
+
+fn fresh(case: &Case<'_>) -> Option<bool> {
+    let (source, confirmed) = tag_source(case)?;
+    if !is_stale(case.answer) {
+        let password_changed = case.last_change(source, |change| change == Change::MistypePassword).start;
+        return Some(case.is_within(case.validity(source), confirmed) && confirmed > password_changed);
+    }
+    let gone = if source.serves_deleted { case.last_said(source, |said| *said == Meaning::NotHere) } else { NEVER };
+    if case.answer.cache_status.ends_with("not-found") {
+        return Some(case.is_within(NOT_HERE_CACHED, gone));
+    }
+    // Another lookup may replace the copy while a request waits.
+    only_if(confirmed < case.answer.began)?;
+    let may_be_stale = case.is_within(source.validity + source.stale_if_error, confirmed.max(gone));
+    Some(case.lookup_fails(source) && may_be_stale)
+}
+
+/// A window in which validity is extended is followed by one in which tags are checked.
+fn used_up_budget(case: &Case<'_>) -> Option<bool> {
+    let is_extended = |answer: &Answer| answer.cache_status.contains("rate_budget");
+    let (source, _) = tag_source(case).filter(|(source, _)| is_extended(case.answer) && case.budget(source) == 0)?;
+    let mut first = case.answer;
+    for (earlier, _) in case.deliveries(source).take_while(|(earlier, _)| earlier.began > case.unchanged_since()) {
+        let is_same_window = first.ended - earlier.began < BUDGET_WINDOW - case.tolerance;
+        if is_same_window && is_extended(earlier) && earlier.question.gateway == case.question.gateway {
+            first = earlier;
+        }
+    }
+    Some(case.is_within(BUDGET_WINDOW, first.ended))
+}
+
+fn age(case: &Case<'_>) -> Option<bool> {
+    let age = case.answer.age?;
+    let (source, confirmed) = case.source()?;
+    let gone = if is_stale(case.answer) { case.last_said(source, is_not_here) } else { NEVER };
+    Some(case.is_within(age + 1.0, confirmed.max(gone)) && !case.is_for_digest())
+}
+
+fn deleted_image(case: &Case<'_>) -> Option<bool> {
+    let (source, confirmed) = tag_source(case)?;
+    only_if(!is_stale(case.answer) && case.budget(source) > 0 && !case.is_within(MINUTE, confirmed))?;
+    let clears_memory = |change| empties_cache(change) || matches!(change, Change::Restart(_) | Change::DeleteEntry(_));
+    let since = case.last_step(|step| clears_memory(step.change)).end.max(confirmed);
+    Some(!case.earlier().take_while(|earlier| earlier.began > since).any(
+        |Answer { status, question, ended, .. }| {
+            *status == 404
+                && (question.gateway == case.question.gateway || !case.is_within(SPREAD, *ended))
+                && Some(question.parent.as_slice()) == case.answer.content.as_deref()
+        },
+    ))
+}
+
+fn denied_copy(case: &Case<'_>) -> Option<bool> {
+    let (source, confirmed) = tag_source(case)?;
+    // The reason of a denial is in the body, which the response to HEAD does not have.
+    let denies = |said: &Statement| is_denial(&said.meaning) && said.target.is_some() && said.method == Method::GET;
+    // A denial counts after a sign-in has shown that it is about the image.
+    let denies = |said: &Statement| denies(said) && case.failing_until(source, said.at + case.tolerance) < said.at;
+    Some(!case.statements(source).any(|said| denies(said) && said.at > confirmed && !case.is_within(SPREAD, said.at)))
+}
+
+fn no_going_back(case: &Case<'_>) -> Option<bool> {
+    let (source, confirmed) = tag_source(case)?;
+    Some(
+        case.deliveries(source)
+            .take_while(|(earlier, _)| earlier.ended > confirmed)
+            .all(|(_, said)| said.at <= confirmed),
+    )
+}
+
+fn order(case: &Case<'_>) -> Option<bool> {
+    let (source, _) = tag_source(case)?;
+    let was_served = || case.served_before(case.answer.ended).next().is_some();
+    only_if(!(is_stale(case.answer) && case.lookup_fails(source) && was_served()))?;
+    let virtual_registry = case.question.virtual_registry;
+    let rerouted = case.last_step(|step| match step.change {
+        Change::Move(_) => virtual_registry == 0,
+        Change::Deny(_) | Change::NewAddress | Change::NewUser | Change::MistypePassword => {
+            case.settings.orders[virtual_registry].contains(&step.upstream)
+        }
+        _ => false,
+    });
+    // A route is valid from the end of its lookup.
+    let was_slow =
+        case.candidates.iter().flat_map(|upstream| case.faults(upstream)).any(|(_, fault)| fault == Fault::Timeout);
+    let valid = (case.validity(source) + if was_slow { LOOKUP } else { 0.0 }).min(case.answer.ended - rerouted.start);
+    Some(case.above(source).all(|higher| {
+        let not_here = case.last_said(higher, is_not_here);
+        let has_route = not_here > rerouted.start - NOT_HERE_CACHED && case.answer.cache_status.starts_with("hit");
+        let refusals = case.statements(higher).filter(|said| said.at > not_here && said.meaning == Meaning::Refused);
+        let first_refused = refusals.last().map_or(NEVER, |said| said.at);
+        case.is_within(valid + NOT_HERE_CACHED, not_here)
+            || (has_route && case.is_within(valid, first_refused))
+            || ((higher.skips_faults || has_route) && case.failed_within(valid, higher))
+    }))
+}
+
+fn delivered_name(case: &Case<'_>) -> Option<bool> {
+    let (source, _) = tag_source(case)?;
+    Some(case.above(source).all(|higher| {
+        let deleted = case.last_change(higher, |change| case.deletes_entry(change)).end;
+        case.deliveries(higher).next().is_none_or(|(earlier, said)| {
+            earlier.began < deleted || (higher.skips_faults && case.failing_until(higher, case.answer.ended) > said.at)
+        })
+    }))
+}
+
+/// No earlier pull at this gateway came after a request to a higher upstream was due.
+fn higher_upstream(case: &Case<'_>) -> Option<bool> {
+    let (source, _) = tag_source(case)?;
+    only_if(case.above(source).all(|higher| case.faults(higher).next().is_none() && case.budget(higher) >= 25))?;
+    let place = |answer: &Answer| (answer.question.gateway, answer.question.virtual_registry);
+    let (pull, _) = case.deliveries(source).find(|(earlier, _)| place(earlier) == place(case.answer))?;
+    only_if(pull.began > case.unchanged_since() && !is_stale(pull))?;
+    Some(case.above(source).all(|higher| {
+        let interval = case.statements(higher).fold(5.0, |interval: Seconds, _| 2.0 * interval).min(higher.validity);
+        pull.began < case.last_said(higher, |_| true) + NOT_HERE_CACHED + interval.max(5.0) + case.tolerance
+    }))
+}
+
+/// Whether a list that an upstream sent at a time may be served.
+fn is_list_usable(case: &Case<'_>, upstream: &Upstream, sent: Seconds) -> bool {
+    case.is_within(MINUTE, sent) || (case.fails(upstream) && case.is_within(MINUTE + upstream.stale_if_error, sent))
+}
+
+fn tag_list(case: &Case<'_>) -> Option<bool> {
+    only_if(case.question.target == Target::Tags)?;
+    let (source, sent) = case.source()?;
+    let is_passed = |higher: &Upstream| case.lacks(higher) || (higher.skips_faults && case.fails(higher));
+    Some(is_list_usable(case, source, sent) && case.above(source).all(is_passed))
+}
+
+fn referrers(case: &Case<'_>) -> Option<bool> {
+    only_if(matches!(case.question.target, Target::Referrers(_)))?;
+    let mut rest = case.answer.content.clone()?;
+    let are_parts_right = case.candidates.iter().all(|upstream| {
+        let lists = |referrer: &usize, said: &Meaning| matches!(said, Meaning::Here(list) if list.contains(referrer));
+        let part: Vec<_> =
+            rest.extract_if(.., |referrer| case.last_said(upstream, |said| lists(referrer, said)) > NEVER).collect();
+        let is_left_out =
+            case.fails(upstream) || case.is_within(NOT_HERE_CACHED, case.last_said(upstream, |said| !is_here(said)));
+        let may_be_empty =
+            case.is_within(MINUTE, case.last_said(upstream, is_not_here)) || (case.answer.is_partial && is_left_out);
+        let is_part = |said: &Meaning| *said == Meaning::Here(part.clone()) || (part.is_empty() && is_not_here(said));
+        let sent = case.last_said(upstream, is_part);
+        // A low rate budget extends the minute up to fourfold, and a used-up one for as long as it is used up.
+        let fresh_for = if case.budget(upstream) < 25 { 4.0 * MINUTE } else { MINUTE };
+        let is_not_asked = case.fails(upstream) || case.budget(upstream) == 0;
+        (part.is_empty() && may_be_empty) || case.is_within(fresh_for, sent) || (is_not_asked && sent > NEVER)
+    });
+    Some(are_parts_right && rest.is_empty())
+}

@@ -1,0 +1,100 @@
+//! Which requests upstreams do not get.
+
+use super::case::{LOOKUP, MINUTE, SPREAD, steps_between};
+use super::{Promise, only_if};
+use crate::cluster::GATEWAYS;
+use crate::history::{Fault, History, Meaning, Statement, Target};
+use crate::plan::{Change, Quirk};
+use crate::settings::Seconds;
+
+type TrafficPromise = Promise<fn(&History, &Statement, Seconds) -> Option<bool>>;
+
+pub(super) const PROMISES: &[TrafficPromise] = &[
+    Promise {
+        name: "not asked",
+        quote: "Only this upstream is asked for these images … And it is asked for no other images",
+        check: not_asked,
+    },
+    Promise {
+        name: "left alone",
+        quote: "If an upstream asks one gateway to wait, by 429 or by `Retry-After`, all gateways stop their requests",
+        check: left_alone,
+    },
+    Promise {
+        name: "failed sign-ins",
+        quote: "Roadstead does not use it for a minute … a password change at the registry at most six",
+        check: failed_sign_ins,
+    },
+    Promise {
+        name: "one download",
+        quote: "**One download** of a blob runs at a time … nothing is downloaded twice … the download continues at the same byte",
+        check: one_download,
+    },
+];
+
+fn not_asked(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
+    let repository = said.repository?;
+    // A request keeps its settings while it waits for the two other upstreams.
+    let steps = &history.steps[steps_between(&history.steps, said.at - 2.0 * LOOKUP - tolerance, said.at)];
+    let mut allowed =
+        steps.iter().flat_map(|step| [0, 1].map(|order| step.settings.candidates(order, repository))).flatten();
+    Some(allowed.any(|upstream| upstream.registry == said.registry))
+}
+
+/// The statements of the same registry in the last minute, as far as the gateways must remember them.
+fn remembered<'a>(
+    history: &'a History,
+    said: &'a Statement,
+    tolerance: Seconds,
+) -> impl Iterator<Item = &'a Statement> {
+    let resets = |change| !matches!(change, Change::Registry(_));
+    let reset = history.steps.iter().rfind(|step| step.began <= said.at && resets(step.change));
+    let from = reset.map_or(0.0, |step| step.ended).max(said.at - MINUTE) + tolerance;
+    let before = &history.statements[..history.statements.partition_point(|earlier| earlier.at <= said.at)];
+    before.iter().rev().take_while(move |earlier| earlier.at > from).filter(|earlier| earlier.registry == said.registry)
+}
+
+fn left_alone(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
+    // Blobs have a breaker of their own, which does not stop running downloads.
+    let counts = |said: &Statement| !matches!(said.target, None | Some(Target::Blob(_)));
+    only_if(counts(said))?;
+    Some(!remembered(history, said, tolerance).any(|earlier| {
+        matches!(earlier.meaning, Meaning::Fault(Fault::RateLimited(wait))
+            if counts(earlier) && (SPREAD + tolerance..wait - tolerance).contains(&(said.at - earlier.at)))
+    }))
+}
+
+fn failed_sign_ins(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
+    let is_refusal = |said: &&Statement| said.meaning == Meaning::Fault(Fault::CredentialsRefused);
+    only_if(is_refusal(&said))?;
+    Some(remembered(history, said, tolerance).filter(is_refusal).count() <= 6 * GATEWAYS)
+}
+
+/// No registry sends a byte of a blob twice, unless something has failed or was deleted in between.
+fn one_download(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
+    let before = history.statements.iter().take_while(|earlier| !std::ptr::eq(*earlier, said));
+    let overlaps =
+        |earlier: &Statement| said.bytes.start.max(earlier.bytes.start) < said.bytes.end.min(earlier.bytes.end);
+    only_if(!said.bytes.is_empty())?;
+    let earlier = before
+        .filter(|earlier| (earlier.registry, earlier.target) == (said.registry, said.target) && overlaps(earlier))
+        .last()?;
+    let meanwhile = earlier.at - tolerance..=said.at;
+    let has_failed = history.statements.iter().any(|other| {
+        let is_failure = match other.meaning {
+            Meaning::Here(_) | Meaning::Nothing => false,
+            Meaning::Fault(_) => true,
+            _ => other.target == said.target && other.registry == said.registry,
+        };
+        is_failure && meanwhile.contains(&other.at)
+    });
+    let has_changed = history.steps.iter().any(|step| {
+        !matches!(step.change, Change::Registry(_))
+            && step.began <= said.at
+            && step.ended + tolerance >= *meanwhile.start()
+    });
+    // Without ranges, an upstream can show only by the whole blob that one of its repositories has it.
+    let is_proof =
+        history.products[said.upstream].quirk == Some(Quirk::NoRanges) && said.repository != earlier.repository;
+    Some(has_failed || has_changed || is_proof)
+}

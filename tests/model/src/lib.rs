@@ -1,0 +1,22 @@
+//! A model of what the documentation promises about the answers to pulls.
+//!
+//! A seed gives a [`Plan`]. [`play`] runs it against a [`Cluster`] and records a [`History`], which [`judge()`] checks.
+//! `docs/developers/model.md` describes the design.
+
+mod catalog;
+mod client;
+mod cluster;
+mod history;
+pub mod judge;
+mod plan;
+mod registry;
+mod run;
+mod settings;
+mod world;
+
+pub use cluster::{ADMIN_TOKEN, Cluster, GATEWAYS};
+pub use history::History;
+pub use judge::judge;
+pub use plan::Plan;
+pub use run::play;
+pub use world::World;

@@ -1,0 +1,189 @@
+//! One run: sets up the cluster by its management API, and makes the changes while the clients ask.
+
+use std::io;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use http::Request;
+use serde_json::{Value, json};
+
+use crate::client;
+use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS};
+use crate::history::{History, Step};
+use crate::plan::{Change, Name, Plan};
+use crate::registry::Registry;
+use crate::settings::{Seconds, Settings};
+use crate::world::{State, World};
+
+const V4: &str = "v4/virtual_registries/container";
+
+/// Runs a plan against a cluster whose gateways reach the registries of `world`.
+///
+/// # Errors
+/// If a call of the management API or a restart fails.
+pub async fn play(plan: &Plan, world: &World, cluster: &impl Cluster) -> io::Result<History> {
+    world.state().history.products.clone_from(&plan.products);
+    let connections = Connections::new(cluster);
+    let settings = plan.settings.clone();
+    let mut operator = Operator { world, connections, settings, ids: Vec::new(), calls: 0 };
+    let registries = operator.set_up().await?;
+    let clients =
+        plan.clients.iter().map(|client| client::run(client, world, cluster, &registries[client.virtual_registry]));
+    let changes = async {
+        for (at, upstream, change) in &plan.changes {
+            world.wait_until(*at).await;
+            operator.make(*upstream, *change).await?;
+        }
+        io::Result::Ok(())
+    };
+    tokio::join!(changes, clients.collect::<FuturesUnordered<_>>().count()).0?;
+    Ok(std::mem::take(&mut world.state().history))
+}
+
+struct Operator<'a, C> {
+    world: &'a World,
+    connections: Connections<'a, C>,
+    settings: Settings,
+    /// The ID of each upstream, and of its link with the first virtual registry.
+    ids: Vec<(Value, Value)>,
+    calls: usize,
+}
+
+impl<C: Cluster> Operator<'_, C> {
+    /// Creates the virtual registries, and returns their IDs.
+    async fn set_up(&mut self) -> io::Result<[String; 2]> {
+        let path = "v4/groups/default/-/virtual_registries/container/registries";
+        let first = self.call("POST", path, json!({ "name": "first" })).await?["id"].take();
+        let second = self.call("POST", path, json!({ "name": "second" })).await?["id"].take();
+        for upstream in self.settings.upstreams.clone() {
+            let mut fields = self.new_address(upstream.number);
+            fields["name"] = json!(format!("u{}", upstream.number));
+            fields["cache_validity_seconds"] = seconds(upstream.validity);
+            fields["stale_if_error_seconds"] = seconds(upstream.stale_if_error);
+            fields["on_not_found"] = json!(if upstream.serves_deleted { "stale" } else { "gone" });
+            fields["on_error"] = json!(if upstream.skips_faults { "next" } else { "stop" });
+            let created = self.call("POST", &format!("v1/registries/{first}/upstreams"), fields).await?;
+            self.ids.push((created["id"].clone(), created["registry_upstreams"][0]["id"].clone()));
+            self.make(upstream.number, Change::Create).await?;
+        }
+        for upstream in self.settings.orders[1].clone() {
+            let fields = json!({ "registry_id": second, "upstream_id": self.ids[upstream].0 });
+            self.call("POST", &format!("{V4}/registry_upstreams"), fields).await?;
+        }
+        // The other gateway learns of the last change meanwhile.
+        self.world.wait_until(self.world.now() + 1.0).await;
+        Ok([first, second].map(|id| id.to_string()))
+    }
+
+    async fn make(&mut self, upstream: usize, change: Change) -> io::Result<()> {
+        let began = self.world.now();
+        if self.apply(upstream, change).await? {
+            let step = Step { began, ended: self.world.now(), upstream, change, settings: self.settings.clone() };
+            self.world.state().history.steps.push(step);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the change has had an effect.
+    async fn apply(&mut self, number: usize, change: Change) -> io::Result<bool> {
+        let (id, link) = self.ids[number].clone();
+        let has_password = self.world.state().history.products[number].sign_in.has_password();
+        let upstream = &mut self.settings.upstreams[number];
+        let fields = match change {
+            Change::Create => return Ok(true),
+            Change::Registry(change) => {
+                while self.world.is_firewall_being_checked(upstream.registry) {
+                    self.world.wait_until(self.world.now() + 0.05).await;
+                }
+                let State { registries, catalog, .. } = &mut *self.world.state();
+                registries[upstream.registry].change(change, catalog);
+                return Ok(true);
+            }
+            Change::Restart(gateway) => return self.connections.cluster.restart(gateway).await.map(|()| true),
+            Change::DeleteEntry(name) => return self.delete_entry(&id, name).await.map(|()| true),
+            Change::Purge => {
+                return self.call("DELETE", &format!("{V4}/upstreams/{id}/cache"), json!({})).await.map(|_| true);
+            }
+            Change::TestConnection => {
+                return Ok(self.call("POST", &format!("{V4}/upstreams/{id}/test"), json!({})).await?["success"] == true);
+            }
+            Change::Move(position) if self.settings.orders[0][position] == number => return Ok(false),
+            Change::Move(position) => {
+                self.settings.orders[0].retain(|other| *other != number);
+                self.settings.orders[0].insert(position, number);
+                let path = format!("{V4}/registry_upstreams/{link}");
+                return self.call("PATCH", &path, json!({ "position": position + 1 })).await.map(|_| true);
+            }
+            Change::Deny(image) if upstream.denies == image => return Ok(false),
+            Change::Deny(image) => {
+                upstream.denies = image;
+                json!({ "rules": image.map(|image| json!({ "effect": "deny", "image": image })).as_slice() })
+            }
+            Change::Own(image) => {
+                upstream.owns = image;
+                json!({ "owns": image.as_slice() })
+            }
+            Change::Validity(validity) => {
+                upstream.validity = validity;
+                json!({ "cache_validity_seconds": seconds(validity) })
+            }
+            Change::NewAddress => self.new_address(number),
+            _ if !has_password => return Ok(false),
+            Change::StorePassword => self.connection(number),
+            Change::MistypePassword => json!({ "password": format!("mistyped-{}", self.calls) }),
+            Change::NewUser => {
+                self.world.state().registries[upstream.registry].new_user();
+                self.connection(number)
+            }
+        };
+        self.call("PATCH", &format!("v1/upstreams/{id}"), fields).await.map(|_| true)
+    }
+
+    /// Deletes a tag as `roadstead cache delete` does: if the list of entries or that of reserved tags shows it.
+    async fn delete_entry(&mut self, upstream: &Value, (repository, tag): Name) -> io::Result<()> {
+        for reserved in [false, true] {
+            let query = format!("search={repository}/manifests/v{tag}&reserved={reserved}");
+            let path = format!("{V4}/upstreams/{upstream}/cache_entries?{query}");
+            if let Some(id) = self.call("GET", &path, json!({})).await?[0]["id"].as_str() {
+                self.call("DELETE", &format!("{V4}/cache_entries/{id}"), json!({})).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates a registry for an upstream, and returns the fields that lead to it.
+    fn new_address(&mut self, upstream: usize) -> Value {
+        let mut state = self.world.state();
+        let number = state.registries.len();
+        let product = state.history.products[upstream];
+        state.registries.push(Registry::new(self.world.port, number, upstream, product));
+        drop(state);
+        self.settings.upstreams[upstream].registry = number;
+        self.connection(upstream)
+    }
+
+    fn connection(&self, upstream: usize) -> Value {
+        let state = self.world.state();
+        let Registry { url, credentials, .. } = &state.registries[self.settings.upstreams[upstream].registry];
+        match state.history.products[upstream].sign_in.has_password() {
+            true => json!({ "url": url, "username": credentials.user, "password": credentials.password }),
+            false => json!({ "url": url }),
+        }
+    }
+
+    /// Calls the gateways in turn.
+    async fn call(&mut self, method: &str, path: &str, fields: Value) -> io::Result<Value> {
+        self.calls += 1;
+        let request = Request::builder().method(method).uri(format!("/api/{path}"));
+        let request = request.header("private-token", ADMIN_TOKEN).header("content-type", "application/json");
+        let response = self.connections.send(self.calls % GATEWAYS, request, fields.to_string()).await?;
+        if !response.status().is_success() {
+            return Err(io::Error::other(format!("{method} {path}: {} {:?}", response.status(), response.body())));
+        }
+        Ok(serde_json::from_slice(response.body()).unwrap_or_default())
+    }
+}
+
+fn seconds(duration: Seconds) -> Value {
+    json!(std::time::Duration::try_from_secs_f64(duration).unwrap_or_default().as_secs())
+}

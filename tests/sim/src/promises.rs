@@ -1,0 +1,176 @@
+//! The scenario `promises`: the model of [`roadstead_model`] against real gateways.
+//!
+//! A run lasts three minutes, which turmoil's steps of a millisecond and raft's heartbeats would make expensive. So the
+//! gateways share one paused runtime and the metadata in memory, and their connections are pipes.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::StreamExt as _;
+use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use roadstead_base::config::{AnonymousPull, Config, Prefetch, SpaceSettings};
+use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_base::http_server::Listener;
+use roadstead_gateway::Gateway;
+use roadstead_model::{ADMIN_TOKEN, Cluster, GATEWAYS, History, Plan, World, play};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::token::{Role, TokenHash};
+use roadstead_proto::configuration::upstream::UpstreamUrl;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::{Bootstrap, Command, PutToken};
+use roadstead_proto::time::{Monotonic, Timestamp};
+use roadstead_rpc::{Connect, Connection, Dialer};
+use roadstead_state::memory::InMemoryMeta;
+use roadstead_storage::testing::faulty::FaultyStore;
+use tokio::io::DuplexStream;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::clock::BEGINNING_MS;
+use crate::hosts::gateway::{components, config};
+use crate::hosts::{ADMIN_PORT, GATEWAY_PORT, PEER_PORT, gateway_name};
+use crate::upstream::{received, request_head};
+
+/// What the latency of registries and of offloaded work may add to a promised time.
+pub(crate) const TOLERANCE: Duration = Duration::from_millis(300);
+
+/// Runs the plan of `seed`, in the current directory.
+pub(crate) fn run(seed: u64) -> io::Result<History> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
+    runtime.block_on(async {
+        let plan = Plan::from_seed(seed);
+        let clock = Arc::new(RuntimeClock(Instant::now()));
+        let cluster = Gateways {
+            world: Arc::new(World::new(5000)),
+            meta: Arc::new(InMemoryMeta::new(Arc::clone(&clock) as Arc<_>)),
+            clock,
+            bucket: FaultyStore::in_memory_bucket(),
+            pipes: Arc::default(),
+            prefetch: NonZeroUsize::new(plan.prefetch).map(|at_once| Prefetch { at_once }),
+            running: Default::default(),
+        };
+        let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams: vec![] };
+        let hash = TokenHash::of(ADMIN_TOKEN);
+        let token = PutToken { name: "admin".into(), hash, group: GroupId(1), role: Role::Admin, expires_at: None };
+        for command in [Command::Bootstrap(bootstrap), Command::PutToken(token)] {
+            cluster.meta.propose(command).await.map_err(io::Error::other)?;
+        }
+        for gateway in 0..GATEWAYS {
+            cluster.restart(gateway).await?;
+        }
+        play(&plan, &cluster.world, &cluster).await
+    })
+}
+
+/// Stops a gateway, and waits for its end.
+type RunningGateway = (CancellationToken, JoinHandle<()>);
+
+struct Gateways {
+    world: Arc<World>,
+    meta: Arc<InMemoryMeta>,
+    clock: Arc<RuntimeClock>,
+    bucket: Arc<FaultyStore>,
+    pipes: Arc<Pipes>,
+    prefetch: Option<Prefetch>,
+    running: [RefCell<Option<RunningGateway>>; GATEWAYS],
+}
+
+impl Cluster for Gateways {
+    type Stream = Box<dyn Connection>;
+
+    async fn connect(&self, gateway: usize) -> io::Result<Self::Stream> {
+        self.pipes.connect(&format!("{}:{GATEWAY_PORT}", gateway_name(gateway as u64))).await
+    }
+
+    async fn restart(&self, number: usize) -> io::Result<()> {
+        if let Some((stop, task)) = self.running[number].take() {
+            stop.cancel();
+            task.await?;
+        }
+        let name = gateway_name(number as u64);
+        let config = config(&name, SpaceSettings::default());
+        let config = Config { anonymous_pull: AnonymousPull::Off, prefetch: self.prefetch, ..config };
+        let exchange = Arc::new(Registries(Arc::clone(&self.world)));
+        let clock = Arc::clone(&self.clock);
+        let dialer = Dialer::through(Arc::clone(&self.pipes) as Arc<_>);
+        let components = components(&self.bucket, Arc::clone(&self.meta), exchange, clock, dialer).await;
+        let components = components.ok_or_else(|| io::Error::other("cannot open the bucket"))?;
+        let gateway = Gateway::start(config, components).await.map_err(io::Error::other)?;
+        let [public, admin, peers] = [GATEWAY_PORT, ADMIN_PORT, PEER_PORT].map(|port| self.pipes.listen(&name, port));
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(gateway.with_peers_through(peers.0.map(Ok)).serve(public, admin, stop.clone()));
+        self.running[number].replace(Some((stop, task)));
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct RuntimeClock(Instant);
+
+impl Clock for RuntimeClock {
+    fn now(&self) -> Timestamp {
+        Timestamp(BEGINNING_MS.unsigned_abs()).after(self.0.elapsed())
+    }
+
+    fn monotonic(&self) -> Monotonic {
+        Monotonic::START.after(self.0.elapsed())
+    }
+}
+
+/// The listeners, by address.
+#[derive(Debug, Default)]
+struct Pipes(Mutex<BTreeMap<String, UnboundedSender<DuplexStream>>>);
+
+impl Pipes {
+    fn listen(&self, host: &str, port: u16) -> PipeListener {
+        let (sender, receiver) = unbounded();
+        self.0.lock().expect("the lock is not poisoned").insert(format!("{host}:{port}"), sender);
+        PipeListener(receiver)
+    }
+}
+
+#[async_trait]
+impl Connect for Pipes {
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
+        let (near, far) = tokio::io::duplex(64 * 1024);
+        let listeners = self.0.lock().expect("the lock is not poisoned");
+        listeners
+            .get(address)
+            .and_then(|listener| listener.unbounded_send(far).ok())
+            .ok_or(io::ErrorKind::ConnectionRefused)?;
+        Ok(Box::new(near))
+    }
+}
+
+struct PipeListener(UnboundedReceiver<DuplexStream>);
+
+#[async_trait]
+impl Listener for PipeListener {
+    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, SocketAddr)> {
+        let stream = self.0.next().await.ok_or(io::ErrorKind::NotConnected)?;
+        Ok((Box::new(stream), SocketAddr::from(([192, 0, 2, 1], 1))))
+    }
+}
+
+struct Registries(Arc<World>);
+
+#[async_trait]
+impl HttpExchange for Registries {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        let head = request_head(&request);
+        let response = tokio::time::timeout(request.timeout, self.0.answer(&head)).await;
+        received(response.map_err(|_| ExchangeError::Timeout(request.timeout))?)
+    }
+
+    async fn check_address(&self, _: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
+        Ok(())
+    }
+}

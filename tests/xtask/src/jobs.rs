@@ -1,0 +1,178 @@
+//! The one table of everything that a developer or a workflow runs, and of the paths that each job guards.
+
+/// When a job runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Tier {
+    /// For every change, in the order of the table.
+    Gate,
+    /// For a change of a file whose path begins with one of these.
+    Guards(&'static [&'static str]),
+    /// Each week, and before a release. Up to two hours each.
+    Long,
+    /// When a developer wants it.
+    Task,
+}
+
+pub struct Job {
+    pub name: &'static str,
+    pub tier: Tier,
+    pub about: &'static str,
+    /// Command lines for bash. `$@` stands for the arguments after the name of the job, and `$TARGET` for cargo's target directory.
+    pub steps: &'static [&'static str],
+}
+
+/// With `--tests`, the programs have the features of the tests, so nothing is compiled twice.
+const BUILD: &str = "cargo build --workspace --locked --bins --tests";
+const BUILD_RELEASE: &str = "cargo build --workspace --locked --release";
+const TOOLS: &str = ".ci/tools e2e";
+
+/// Runs the end-to-end tests that a filterset of nextest selects.
+macro_rules! e2e {
+    ($filter:literal) => {
+        concat!("cargo nextest run --workspace --locked --test e2e -E '", $filter, "' \"$@\"")
+    };
+}
+
+/// The same with more work and a release build.
+macro_rules! long_e2e {
+    ($filter:literal) => {
+        concat!("ROADSTEAD_TEST_LONG=1 ", e2e!($filter), " --release --profile long")
+    };
+}
+
+/// Builds the last release. Until the first one, formats change freely, and the upgrade is a restart.
+const BUILD_PREVIOUS: &str = r#"rm -rf "$TARGET/previous"; git clone -q . "$TARGET/previous"; cd "$TARGET/previous"
+    git checkout -q "$(git describe --tags --abbrev=0 2>/dev/null || echo HEAD)"; cargo build --release --locked --target-dir target"#;
+
+const fn job(name: &'static str, tier: Tier, about: &'static str, steps: &'static [&'static str]) -> Job {
+    Job { name, tier, about, steps }
+}
+
+use Tier::{Gate, Guards, Long, Task};
+
+#[rustfmt::skip]
+pub const JOBS: &[Job] = &[
+    job("format", Gate, "the format of the sources", &["cargo fmt --all --check"]),
+    job("lints", Gate, "clippy, and the program without the features that tests add", &[
+        "cargo clippy --workspace --all-targets --locked -- -D warnings",
+        "cargo clippy --workspace --test e2e --locked -- -D warnings",
+        "cargo check --locked",
+    ]),
+    job("documentation", Gate, "the documentation of the crates", &["RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked"]),
+    job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
+    job("clients", Gate, "real clients, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
+        "not test(/^(cluster::trials|load_|monitoring|provider|unusual_|year)|emulated|podman_gets|buildah|replace_each_other|real_processes_keep/) \
+         or test(/trials::(herd|handover|quorum|leader)::|leader_is_partitioned/)"
+    )]),
+
+    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/base/src/metadata/", "gateway/cache/src/", "tests/e2e/src/cluster/", "tests/kit/"]),
+        "all trials of a cluster", &[TOOLS, BUILD, e2e!("test(/^cluster::/)")]),
+    job("model", Guards(&["gateway/cache/src/", "gateway/upstream/src/", "tests/model/", "tests/e2e/src/random_histories.rs"]),
+        "the model of the promises against real processes", &[TOOLS, BUILD, e2e!("test(real_processes_keep)")]),
+    job("engines", Guards(&["gateway/src/pull/", "docs/users/clients.md", "tests/e2e/src/clients/"]),
+        "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
+    job("object-stores", Guards(&["storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
+        "emulators of S3, Azure and Google Cloud Storage", &[".ci/tools e2e emulators", BUILD, e2e!("test(emulated)")]),
+    job("certificates", Guards(&["proto/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
+        "registries with unusual certificates and responses", &[TOOLS, BUILD, e2e!("test(/^unusual_registries::/)")]),
+    job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
+        "the management API against its OpenAPI document, and the Python client", &[BUILD, ".ci/api \"$@\""]),
+    job("provider", Guards(&["cli/terraform/", "proto/api/", "clients/terraform/", "docs/users/terraform.md", "tests/e2e/src/provider/"]),
+        "the Terraform provider", &[".ci/tools e2e terraform", BUILD, e2e!("test(/^provider::/)")]),
+    job("package", Guards(&["deploy/debian/", "deploy/config/", "deploy/rootfs.sh", "cli/src/", "docs/operators/packages.md", ".ci/package", ".ci/lib/"]),
+        "the Debian package under systemd", &[BUILD, ".ci/package"]),
+    job("image", Guards(&["deploy/Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", ".ci/image", ".ci/lib/"]),
+        "the container image and the compose project", &[BUILD, ".ci/image"]),
+    job("chart", Guards(&["deploy/helm/", "deploy/config/", "cli/src/", ".ci/helm", ".ci/lib/"]),
+        "the Helm chart", &[BUILD, ".ci/helm \"$@\""]),
+    job("aws", Guards(&["deploy/terraform/", "deploy/debian/", "cli/src/", ".ci/aws", ".ci/lib/"]),
+        "the Terraform modules for AWS", &[BUILD, ".ci/aws \"$@\""]),
+    job("load-balancers", Guards(&["docs/operators/load-balancers.md", "docs/operators/cluster.md", "gateway/base/src/http_server/", "tests/e2e/src/load_balancers.rs"]),
+        "the documented HAProxy and nginx", &[TOOLS, BUILD, e2e!("test(/^load_balancers::/)")]),
+    job("load-driver", Guards(&["loadtest/", "docs/operators/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs"]),
+        "the load driver, its scenarios and its report", &[TOOLS, BUILD, e2e!("test(/^load_driver::/)")]),
+    job("monitoring", Guards(&["deploy/monitoring/", "docs/operators/runbook.md", "tests/e2e/src/monitoring.rs"]),
+        "the alerts and the dashboard", &[TOOLS, BUILD, e2e!("test(/^monitoring::/)")]),
+    job("dependencies", Guards(&["Cargo.lock", "Cargo.toml", "deny.toml"]),
+        "licences, sources and bans of crates", &[".ci/tools linters", "cargo deny --workspace --locked check --hide-inclusion-graph licenses sources bans"]),
+    job("workflows", Guards(&[".github/"]), "the workflows, by actionlint", &[".ci/tools linters", "actionlint"]),
+
+    job("long-simulation", Long, "50 seeds of each scenario", &["CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo run --locked -p roadstead-sim -- --seeds 0..50"]),
+    job("long-model", Long, "the model of the promises: 1,000 seeds simulated, and 60 with processes", &[
+        TOOLS,
+        BUILD_RELEASE,
+        r#""$TARGET/release/roadstead-sim" --seeds 0..1000 --scenarios promises"#,
+        long_e2e!("test(real_processes_keep)"),
+    ]),
+    job("long-faults", Long, "a blob of 2 GB, and half an hour of evictions", &[TOOLS, BUILD_RELEASE, long_e2e!("test(/^disks::/)")]),
+    job("long-cluster", Long, "the trials with more clients, larger images and 200 kills", &[
+        TOOLS,
+        BUILD_RELEASE,
+        concat!("ROADSTEAD_TEST_SEED=${ROADSTEAD_TEST_SEED:-$RANDOM} ", long_e2e!("test(/^cluster::trials::/)")),
+        "ROADSTEAD_TEST_LONG=1 cargo test --workspace --locked --test it -- revoked_at_one_gateway",
+    ]),
+    job("long-upgrade", Long, "the upgrade from the last release", &[
+        TOOLS,
+        BUILD_RELEASE,
+        BUILD_PREVIOUS,
+        concat!(r#"ROADSTEAD_PREVIOUS_BIN="$TARGET/previous/target/release/roadstead" "#, long_e2e!("test(upgraded)")),
+    ]),
+    job("long-year", Long, "800 days of a simulated wall clock", &[".ci/tools e2e faketime", BUILD_RELEASE, long_e2e!("test(/^year::/)")]),
+    job("long-pages", Long, "each page at three widths in both themes, and the full first load test", &[
+        TOOLS,
+        BUILD_RELEASE,
+        long_e2e!("test(/^web_interface::|commands_of_the_page/)"),
+    ]),
+    job("long-clients", Long, "ten minutes of API requests, more Terraform histories, OpenTofu, all AWS trials", &[
+        ".ci/tools e2e terraform",
+        BUILD,
+        ".ci/api 600",
+        concat!("ROADSTEAD_TEST_LONG=1 ", e2e!("test(/^provider::/)"), " --profile long"),
+        concat!("ROADSTEAD_TERRAFORM=tofu ", e2e!("test(/^provider::/)")),
+        ".ci/aws long",
+    ]),
+    job("long-properties", Long, "10,000 cases of each property", &["PROPTEST_CASES=10000 cargo test --workspace --locked --lib --bins --no-fail-fast"]),
+    job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
+    job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
+
+    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|replace_each_other/)")]),
+    job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),
+    job("golden", Task, "write the golden files of the stored formats again", &["UPDATE_GOLDEN=1 cargo test --workspace --locked --test it -- golden::"]),
+];
+
+/// The jobs that guard one of these files.
+pub fn required_by(files: &[&str]) -> Vec<&'static Job> {
+    let is_changed = |path: &&str| files.iter().any(|file| file.starts_with(path));
+    JOBS.iter().filter(|job| matches!(job.tier, Guards(paths) if paths.iter().any(is_changed))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn a_change_requires_the_jobs_that_guard_its_files() {
+        let names = |files: &[&str]| required_by(files).iter().map(|job| job.name).collect::<Vec<_>>();
+        assert_eq!(names(&["README.md", "gateway/ui/src/lib.rs"]), [""; 0]);
+        assert_eq!(names(&["deploy/helm/values.yaml", "deny.toml"]), ["chart", "dependencies"]);
+    }
+
+    #[test]
+    fn every_guarded_path_exists() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        for job in JOBS {
+            let Guards(paths) = job.tier else { continue };
+            for path in paths {
+                let (folder, beginning) = path.rsplit_once('/').unwrap_or(("", path));
+                let mut entries = std::fs::read_dir(root.join(folder)).into_iter().flatten().flatten();
+                assert!(
+                    entries.any(|entry| entry.file_name().to_string_lossy().starts_with(beginning)),
+                    "{path} of {}",
+                    job.name
+                );
+            }
+        }
+    }
+}
