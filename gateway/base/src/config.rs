@@ -13,8 +13,8 @@ use roadstead_proto::configuration::registry::{RegionId, RegistryId};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
 
-use crate::headers::client_address::is_local;
 use crate::headers::loop_detection::passed_clusters;
+use crate::headers::loopback_trust::is_local;
 
 /// Response headers are sent by then if the size is known. containerd gives up after 30 s without headers.
 const HEADER_DEADLINE: Duration = Duration::from_secs(10);

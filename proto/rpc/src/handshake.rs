@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Connection, PeerConnection};
 use crate::identity::Identity;
-use crate::unidentified::{self, ClientNetwork};
+use crate::unidentified_connections::{self, ClientNetwork};
 
 /// Longest TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,8 +60,8 @@ pub(super) fn accept<IO: Connection>(
 
 impl Handshakes {
     fn begin(&mut self, stream: Box<dyn Connection>) {
-        if self.begun.len() >= unidentified::most() {
-            self.make_room(unidentified::most());
+        if self.begun.len() >= unidentified_connections::most() {
+            self.make_room(unidentified_connections::most());
         }
         let client = address_of(&stream).unwrap_or(Ipv4Addr::UNSPECIFIED.into()).into();
         let identity = self.identity.clone();
@@ -76,7 +76,7 @@ impl Handshakes {
     /// connection.
     fn make_room(&mut self, most: usize) {
         self.begun.retain(|(_, handshake)| !handshake.is_finished());
-        let surplus = unidentified::remove_surplus(&mut self.begun, most - most / 4, |(client, _)| *client);
+        let surplus = unidentified_connections::remove_surplus(&mut self.begun, most - most / 4, |(client, _)| *client);
         surplus.iter().for_each(|(_, handshake)| handshake.abort());
     }
 }

@@ -15,11 +15,12 @@ pub mod listen;
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod pb;
 pub mod revision;
+mod role_authorization;
 pub mod spans;
 pub mod status;
-pub mod unidentified;
+pub mod unidentified_connections;
 
 pub use connection::Connection;
 pub use dial::{Connect, Dialer};
 pub use identity::{Identity, IdentityPem, ProcessRole};
-pub use listen::Guard;
+pub use role_authorization::Guard;

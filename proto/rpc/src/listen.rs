@@ -1,19 +1,16 @@
-//! Incoming connections: server settings, and authorisation by role.
+//! Incoming connections, and the settings of all gRPC servers.
 
 use std::io;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use roadstead_proto::limits;
-use rustls_pki_types::{DnsName, ServerName};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
-use tonic::{Request, Status};
-use webpki::EndEntityCert;
 
-use crate::connection::{Connection, PeerCertificate, PeerConnection};
+use crate::connection::{Connection, PeerConnection};
 use crate::handshake;
-use crate::identity::{Identity, ProcessRole};
+use crate::identity::Identity;
 
 /// How many calls a client may cancel before a busy server has processed them. If it cancels more, the connection is closed. The
 /// default of 20 is too low: a gateway exceeds it as soon as a node is slow.
@@ -41,45 +38,4 @@ pub fn accept<IO: Connection>(
             .map_ok(move |stream| PeerConnection::new(Box::new(stream), None, close.clone().cancelled_owned()))
             .boxed(),
     }
-}
-
-/// Authorises calls by the role in the client's certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Guard {
-    requires_certificate: bool,
-}
-
-impl Guard {
-    /// Checks clients only if this process has an identity. Without one there is no TLS, and nothing to check.
-    pub fn of(identity: Option<&Identity>) -> Self {
-        Self { requires_certificate: identity.is_some() }
-    }
-
-    /// Accepts a call if its client proves one of `roles`.
-    ///
-    /// # Errors
-    /// `PERMISSION_DENIED`, with the required roles.
-    pub fn admit<T>(self, request: &Request<T>, roles: &[ProcessRole]) -> Result<(), Status> {
-        if !self.requires_certificate {
-            return Ok(());
-        }
-        let certificate = request.extensions().get::<PeerCertificate>().and_then(|certificate| certificate.0.as_ref());
-        let admitted = certificate.is_some_and(|certificate| {
-            EndEntityCert::try_from(certificate)
-                .is_ok_and(|certificate| roles.iter().any(|role| proves(&certificate, *role)))
-        });
-        if admitted {
-            return Ok(());
-        }
-        let required: Vec<_> = roles.iter().map(|role| role.name()).collect();
-        Err(Status::permission_denied(format!(
-            "this call requires a client certificate of a {}",
-            required.join(" or ")
-        )))
-    }
-}
-
-fn proves(certificate: &EndEntityCert<'_>, role: ProcessRole) -> bool {
-    DnsName::try_from(role.host())
-        .is_ok_and(|name| certificate.verify_is_valid_for_subject_name(&ServerName::DnsName(name)).is_ok())
 }

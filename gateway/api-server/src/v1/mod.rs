@@ -24,6 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
         diagnosis::activity::routes(),
         reports::adoption::routes(),
         reports::audit::routes(),
+        reports::usage::routes(),
         diagnosis::cluster::routes(),
         diagnosis::explain::routes(),
         reports::image_details::routes(),

@@ -4,3 +4,4 @@ pub mod cache_status;
 pub mod client_address;
 pub mod content_headers;
 pub mod loop_detection;
+pub(crate) mod loopback_trust;

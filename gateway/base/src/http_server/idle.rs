@@ -1,12 +1,12 @@
 //! The open connections of a listener. Idle ones are closed after [`limits::CONNECTION_IDLE`], or earlier if the
 //! process has no file descriptors left. In that case, connections whose clients do not read are closed too, and those
-//! that never had an authorized request. Of the latter, a listener keeps a [limited number](unidentified) in any case.
+//! that never had an authorized request. Of the latter, a listener keeps a [limited number](unidentified_connections) in any case.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::limits;
-use roadstead_rpc::unidentified;
+use roadstead_rpc::unidentified_connections;
 use tokio::time::Instant;
 
 use super::connection::{ClientConnection, CloseMode};
@@ -52,8 +52,8 @@ impl OpenConnection {
 
 impl OpenConnections {
     pub(super) fn add(&mut self, connection: Arc<ClientConnection>, client: ClientNetwork, now: Instant) {
-        if self.unidentified >= unidentified::most() {
-            self.close_unidentified(unidentified::most());
+        if self.unidentified >= unidentified_connections::most() {
+            self.close_unidentified(unidentified_connections::most());
         }
         self.unidentified += 1;
         self.all.push(OpenConnection { connection, client, accepted: now, progress: 0, quiet_since: now });
@@ -67,7 +67,7 @@ impl OpenConnections {
             self.all.iter().filter(|open| Arc::strong_count(&open.connection) > 1 && !open.connection.is_closing());
         let mut found: Vec<_> =
             open.filter(is_unidentified).map(|open| (open.client, Arc::clone(&open.connection))).collect();
-        let surplus = unidentified::remove_surplus(&mut found, most - most / 4, |(client, _)| *client);
+        let surplus = unidentified_connections::remove_surplus(&mut found, most - most / 4, |(client, _)| *client);
         surplus.iter().for_each(|(_, connection)| connection.close(CloseMode::AtOnce));
         self.unidentified = found.len();
     }
@@ -163,9 +163,9 @@ mod tests {
         let known = open(1);
         let other = open(2);
         known.authorized().set(true);
-        let silent: Vec<_> = (0..2 * unidentified::most()).map(|_| open(1)).collect();
+        let silent: Vec<_> = (0..2 * unidentified_connections::most()).map(|_| open(1)).collect();
         let kept = silent.iter().filter(|connection| !connection.is_closing()).count();
-        assert!(kept <= unidentified::most(), "{kept}");
+        assert!(kept <= unidentified_connections::most(), "{kept}");
         assert!(!known.is_closing() && !other.is_closing());
         assert!(!silent[silent.len() - kept].is_closing(), "the newest ones remain");
     }

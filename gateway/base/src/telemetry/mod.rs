@@ -28,7 +28,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
-use crate::headers::client_address::RequestedHost;
+use crate::headers::loopback_trust::RequestedHost;
 use crate::telemetry::expiry::Expiries;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -14,15 +14,15 @@ use crate::support::world::{World, blob, eventually, manifest};
 
 /// The registries of the group that owns the upstream, and of the one that it is shared with.
 const OWNER: RegistryId = RegistryId(1);
-const GUEST: RegistryId = RegistryId(2);
+const OTHER_GROUP: RegistryId = RegistryId(2);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-async fn with_guest(mut world: World) -> World {
-    let group = "guest".parse().unwrap();
-    let name = "guest".parse().unwrap();
+async fn with_other(mut world: World) -> World {
+    let group = "other".parse().unwrap();
+    let name = "other".parse().unwrap();
     let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
     world.meta.propose(Command::CreateRegistry(create)).await.unwrap();
-    let link = Command::Link { registry: GUEST, upstream: UpstreamId(1), at_most: 10, across_groups: true };
+    let link = Command::Link { registry: OTHER_GROUP, upstream: UpstreamId(1), at_most: 10, across_groups: true };
     world.meta.propose(link).await.unwrap();
     world.restart().await;
     world
@@ -57,8 +57,8 @@ async fn assert_cached(world: &mut World, registry: RegistryId, repository: &str
 #[tokio::test]
 async fn an_image_stays_for_the_other_group_when_the_first_has_to_make_room() {
     const BUDGET: u64 = 4_000_000;
-    for (busy, quiet) in [(GUEST, OWNER), (OWNER, GUEST)] {
-        let mut world = with_guest(World::with_budget(BUDGET).await).await;
+    for (busy, quiet) in [(OTHER_GROUP, OWNER), (OWNER, OTHER_GROUP)] {
+        let mut world = with_other(World::with_budget(BUDGET).await).await;
         let common = pull_new(&world, busy, "common", 1).await;
         // This client has the layers already.
         get(&world, quiet, &manifest("common", "x")).await;
@@ -75,8 +75,8 @@ async fn an_image_stays_for_the_other_group_when_the_first_has_to_make_room() {
 
 #[tokio::test]
 async fn a_group_over_its_quota_loses_only_entries_that_the_other_has_not_used() {
-    for (busy, quiet) in [(GUEST, OWNER), (OWNER, GUEST)] {
-        let mut world = with_guest(World::start().await).await;
+    for (busy, quiet) in [(OTHER_GROUP, OWNER), (OWNER, OTHER_GROUP)] {
+        let mut world = with_other(World::start().await).await;
         let own = pull_new(&world, quiet, "own", 1).await;
         let common = pull_new(&world, busy, "common", 2).await;
         pull(&world, quiet, "common", &common).await;
@@ -93,33 +93,34 @@ async fn a_group_over_its_quota_loses_only_entries_that_the_other_has_not_used()
 }
 
 #[tokio::test]
-async fn a_guest_far_over_its_quota_does_not_keep_the_owner_from_storing() {
-    let mut world = with_guest(World::start().await).await;
-    pull_new(&world, GUEST, "first", 1).await;
+async fn a_other_far_over_its_quota_does_not_keep_the_owner_from_storing() {
+    let mut world = with_other(World::start().await).await;
+    pull_new(&world, OTHER_GROUP, "first", 1).await;
     world.limits.entries_per_group = 2;
     world.restart().await;
     eventually("the quota was checked", async || world.counted("roadstead_cleanups_total", "done").await).await;
-    let guests = pull_new(&world, GUEST, "guests", 2).await;
+    let others = pull_new(&world, OTHER_GROUP, "others", 2).await;
     let owners = pull_new(&world, OWNER, "owners", 3).await;
     world.stop().await;
-    assert!(world.is_recorded(owners.digest()).await && !world.is_recorded(guests.digest()).await);
+    assert!(world.is_recorded(owners.digest()).await && !world.is_recorded(others.digest()).await);
 }
 
 #[tokio::test]
-async fn a_limit_that_a_guest_reaches_does_not_stop_the_owner() {
-    let world = with_guest(World::start().await).await;
+async fn a_limit_that_a_other_reaches_does_not_stop_the_owner() {
+    let world = with_other(World::start().await).await;
     world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").in_repository("limited")]);
-    let limited = format!("{}/v2/virtual_registries/container/{GUEST}/{}", world.base(), manifest("limited", "x"));
+    let limited =
+        format!("{}/v2/virtual_registries/container/{OTHER_GROUP}/{}", world.base(), manifest("limited", "x"));
     assert_eq!(world.get_url(&limited).await.status, 429);
     pull_new(&world, OWNER, "a", 1).await;
 }
 
 #[tokio::test]
-async fn a_guest_does_not_learn_when_the_owner_pulled_a_tag() {
-    let world = with_guest(World::start().await).await;
+async fn a_other_does_not_learn_when_the_owner_pulled_a_tag() {
+    let world = with_other(World::start().await).await;
     pull_new(&world, OWNER, "a", 1).await;
     world.clock.advance(Duration::from_secs(100));
-    for (registry, age) in [(OWNER, "100"), (GUEST, "")] {
+    for (registry, age) in [(OWNER, "100"), (OTHER_GROUP, "")] {
         let url = format!("{}/v2/virtual_registries/container/{registry}/{}", world.base(), manifest("a", "x"));
         assert_eq!(world.get_url(&url).await.header("age"), age);
     }

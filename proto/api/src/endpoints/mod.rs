@@ -64,7 +64,7 @@ impl<T: JsonSchema> JsonSchema for Lines<T> {
 pub struct Arguments {
     /// Empty if the path has none.
     pub id: String,
-    /// Sent in the query of a GET request, and in the body of any other.
+    /// Sent in the query of a GET or DELETE request, and in the body of any other.
     pub fields: Vec<(String, Value)>,
 }
 

@@ -13,7 +13,7 @@ use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::records::statistics::{Series, StatisticsQuery};
 
-use super::audit::quoted;
+use super::usage::quoted;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::rule_trial::RuleTrialReport;
 use crate::adoption::weeks::{self, WEEK_DAYS, WeekOfPulls};

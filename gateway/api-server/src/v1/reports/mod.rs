@@ -2,8 +2,10 @@
 
 pub(crate) mod adoption;
 pub(crate) mod audit;
+mod filters;
 pub(crate) mod image_details;
 pub(crate) mod images;
 mod savings;
 pub(crate) mod storage;
 pub(crate) mod traffic;
+pub(crate) mod usage;

@@ -19,7 +19,7 @@ use roadstead_proto::metadata::MetaError;
 use roadstead_proto::records::statistics::{HalfHour, Resolution, Series, StatisticsQuery, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 
-use super::{audit, savings};
+use super::{filters, savings};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -121,10 +121,10 @@ async fn select(
     configuration: &Configuration,
     filter: &TrafficFilter,
 ) -> Result<StatisticsQuery, ApiError> {
-    let group = audit::group(call, configuration, filter.group_id.as_ref())?;
+    let group = filters::group(call, configuration, filter.group_id.as_ref())?;
     let unshared = filter.upstream_id.filter(|id| !is_used_by(configuration, UpstreamId(*id), call.caller.group));
-    audit::authorise(call, configuration, filter.registry_id, unshared)?;
-    let (from, to) = audit::span(call, filter.from.as_deref(), filter.to.as_deref())?;
+    filters::authorise(call, configuration, filter.registry_id, unshared)?;
+    let (from, to) = filters::span(call, filter.from.as_deref(), filter.to.as_deref())?;
     if filter.from.is_some() && from >= to {
         return Err(ApiError::field("from", "must be before the end of the time span"));
     }

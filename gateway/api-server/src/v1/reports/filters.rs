@@ -1,0 +1,72 @@
+//! The filters that reports have in common, and which of their values a caller may use.
+
+use roadstead_api::{GroupName, iso8601};
+use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::day::Day;
+use roadstead_proto::image::filter::ImageFilter;
+use roadstead_proto::image::reference::without_registry;
+use roadstead_proto::time::Timestamp;
+
+use crate::call::ReportCall;
+use crate::error::ApiError;
+use crate::v1::listed_group;
+
+/// Days that an answer covers if `from` is not given.
+const DAYS: u32 = 30;
+
+/// Parses a time or a day. A day means its start, or its end if `is_end`.
+fn time(name: &'static str, text: Option<&str>, is_end: bool) -> Result<Option<Timestamp>, ApiError> {
+    let Some(text) = text else { return Ok(None) };
+    if let Ok(day) = text.parse::<Day>() {
+        return Ok(Some(day.after(is_end.into()).start()));
+    }
+    iso8601::parse(text).map(Some).ok_or_else(|| ApiError::invalid(name))
+}
+
+/// The requested time span. The end is exclusive.
+pub(super) fn span(
+    call: &ReportCall,
+    from: Option<&str>,
+    to: Option<&str>,
+) -> Result<(Timestamp, Timestamp), ApiError> {
+    // Includes the records of the current millisecond.
+    let now = Timestamp(call.common.clock.now().0.saturating_add(1));
+    let to = time("to", to, true)?.unwrap_or(now);
+    let from = time("from", from, false)?.unwrap_or_else(|| Day::of(to).before(DAYS).start());
+    Ok((from, to))
+}
+
+pub(super) fn image(text: Option<&str>) -> Result<Option<ImageFilter>, ApiError> {
+    let text = text.map(without_registry).filter(|text| !text.is_empty());
+    text.map(|text| text.parse().map_err(|_| ApiError::invalid("image"))).transpose()
+}
+
+/// Checks that the caller can see the registry and the upstream. Admins may also ask about deleted ones.
+pub(super) fn authorise(
+    call: &ReportCall,
+    configuration: &Configuration,
+    registry: Option<u64>,
+    upstream: Option<u64>,
+) -> Result<(), ApiError> {
+    if call.caller.role == Role::Admin {
+        return Ok(());
+    }
+    registry.map(|id| call.registry(configuration, id)).transpose()?;
+    upstream.map(|id| call.upstream(configuration, id)).transpose()?;
+    Ok(())
+}
+
+/// The group whose records are read. `None` means all groups, for admins.
+pub(super) fn group(
+    call: &ReportCall,
+    configuration: &Configuration,
+    requested: Option<&GroupName>,
+) -> Result<Option<GroupId>, ApiError> {
+    let group = listed_group(call, configuration, requested)?;
+    // The caller's own group is checked too: L1 requires the maintainer role.
+    group.map(|group| call.authorise(group)).transpose()?;
+    Ok(group)
+}
