@@ -107,8 +107,15 @@ pub struct Credentials {
     /// the IDs under keys that the current one replaces
     #[prost(bytes = "vec", repeated, tag = "4")]
     pub former_ids: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    #[prost(uint64, optional, tag = "5")]
-    pub rotated_at: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "5")]
+    pub rotation: ::core::option::Option<Rotation>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rotation {
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rule {
@@ -382,6 +389,8 @@ pub struct ContentAccess {
     pub created_at: u64,
     #[prost(uint64, tag = "6")]
     pub upstream_epoch: u64,
+    #[prost(uint64, tag = "7")]
+    pub create_revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagEntry {
@@ -634,8 +643,6 @@ pub struct Lease {
     pub session: u64,
     #[prost(uint64, tag = "2")]
     pub token: u64,
-    #[prost(uint64, tag = "3")]
-    pub acquired_at: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -1,7 +1,7 @@
 //! Fills a member's state with a given number of cache entries, for measurements.
 //!
 //! The rows are those that pulls would have written, for images of eight entries each: a manifest with its tag and
-//! route, and the seven blobs that it describes, each with its location, content access, delivery and last use. They
+//! route, and the seven blobs that it describes, each with its location, content access, origin and last use. They
 //! are written in key order into a new state file that replaces the old one, like the rows of a snapshot. Written by
 //! commands through the log, ten million entries would take hours.
 
@@ -160,6 +160,7 @@ impl<'a> Images<'a> {
                 kind: Self::kind(entry),
                 sha1: (Self::kind(entry) == ContentKind::Manifest).then_some([7; 20]),
                 created_at: Timestamp(1),
+                create_revision: Revision(1),
                 upstream_epoch: self.upstream.epoch,
             };
             put(

@@ -85,7 +85,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     }
     // A session that requests a lease it already holds has lost the response. The lease is granted again, under a new token.
     let token = FencingToken(context.revision.0);
-    let lease = Lease { session: request.session, token, acquired_at: context.counters.now };
+    let lease = Lease { session: request.session, token };
     store(context.rows, Table::Leases, &key, &lease)?;
     Ok(Outcome::Acquired(Acquired::Granted(token)))
 }

@@ -4,6 +4,7 @@
 //! tables completely, a thousand rows per command. Its progress is stored, so that any gateway can continue it.
 //!
 //! The clock may be ahead. Tokens, tags and statistics cannot be restored, so their age counts only up to a confirmed time.
+//! `day_of_statistics` has the one exception.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

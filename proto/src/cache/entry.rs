@@ -105,8 +105,10 @@ pub struct ContentAccess {
     /// SHA-1 of the content for the management API, 20 bytes; absent for blobs, where computing it would double the cost of a
     /// download.
     pub sha1: Option<[u8; 20]>,
-    /// When the access was first recorded. A later delivery of the same content does not change it.
+    /// When the access was first recorded. A later download of the same content does not change it.
     pub created_at: Timestamp,
+    /// The revision at that time. Zero in a value that a gateway has not read from the metadata.
+    pub create_revision: Revision,
     /// The upstream's epoch at that time; invalidated under any other.
     pub upstream_epoch: Epoch,
 }

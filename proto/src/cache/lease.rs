@@ -102,8 +102,14 @@ pub struct FetchedContent {
 }
 
 impl FetchedContent {
-    /// The content access after this delivery at `now`. `before` is the one until then.
-    pub fn access(&self, before: Option<&ContentAccess>, upstream_epoch: Epoch, now: Timestamp) -> ContentAccess {
+    /// The content access after this download is recorded at `now` and `revision`. `before` is the one until then.
+    pub fn access(
+        &self,
+        before: Option<&ContentAccess>,
+        upstream_epoch: Epoch,
+        now: Timestamp,
+        revision: Revision,
+    ) -> ContentAccess {
         let before = before.filter(|before| before.upstream_epoch == upstream_epoch);
         ContentAccess {
             size: self.size,
@@ -111,6 +117,7 @@ impl FetchedContent {
             kind: self.kind,
             sha1: self.sha1,
             created_at: before.map_or(now, |before| before.created_at),
+            create_revision: before.map_or(revision, |before| before.create_revision),
             upstream_epoch,
         }
     }

@@ -11,7 +11,7 @@ use super::counterpart::CounterpartExceptions;
 use super::registry::{GroupId, UpstreamId};
 use super::rule::{OwnedImages, Rules, UpstreamPolicy};
 use super::secret::SealedSecret;
-use crate::epoch::Epoch;
+use crate::epoch::{Epoch, Revision};
 use crate::image::name::{NameError, RepositoryName};
 use crate::image::namespace::Namespace;
 use crate::limits;
@@ -239,8 +239,17 @@ pub struct Credentials {
     pub id: CredentialId,
     /// The identities under former secret keys that are being replaced, so that content stored under them is recognised.
     pub former_ids: Vec<CredentialId>,
-    /// When the password replaced another one of the same user, whose cache entries stay. The state machine sets it.
-    pub rotated_at: Option<Timestamp>,
+    /// Set by the state machine if the password replaced another one of the same user, whose cache entries stay.
+    pub rotation: Option<Rotation>,
+}
+
+/// When a password was replaced. The earlier one may have had more access.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rotation {
+    /// Tags that were checked before this time are checked again.
+    pub at: Timestamp,
+    /// Content that was recorded before this revision is not shared. A time cannot decide that, because a clock may be set back.
+    pub revision: Revision,
 }
 
 impl Credentials {
@@ -391,21 +400,22 @@ impl UpstreamSettings {
         SourceId { base: self.url.covered(), ..self.source() }
     }
 
-    /// Whether the password has replaced another one of the same user.
-    pub fn is_rotated(&self) -> bool {
-        self.credentials.as_ref().is_some_and(|credentials| credentials.rotated_at.is_some())
+    /// When the password replaced another one of the same user, if it did.
+    pub fn rotation(&self) -> Option<Rotation> {
+        self.credentials.as_ref()?.rotation
     }
 
-    /// Whether something that the upstream delivered at this time came with an earlier password, which may have had more access.
-    pub fn was_rotated_after(&self, at: Timestamp) -> bool {
-        self.credentials.as_ref().and_then(|credentials| credentials.rotated_at).is_some_and(|rotated| rotated > at)
+    /// Whether something that the upstream delivered at this revision came with an earlier password.
+    pub fn was_rotated_after(&self, revision: Revision) -> bool {
+        self.rotation().is_some_and(|rotation| rotation.revision > revision)
     }
 
     /// Notes in the credentials whether they are those of `before` with another password.
-    pub fn note_rotation(&mut self, before: &Self, now: Timestamp) {
+    pub fn note_rotation(&mut self, before: &Self, now: Rotation) {
         if let (Some(new), Some(old)) = (&mut self.credentials, &before.credentials) {
-            let rotated_at = if new.is_same_pair(old) { old.rotated_at.min(Some(now)) } else { Some(now) };
-            new.rotated_at = rotated_at.filter(|_| new.username == old.username && self.url == before.url);
+            let clamped = |rotation: Rotation| Rotation { at: rotation.at.min(now.at), ..rotation };
+            let rotation = if new.is_same_pair(old) { old.rotation.map(clamped) } else { Some(now) };
+            new.rotation = rotation.filter(|_| new.username == old.username && self.url == before.url);
         }
     }
 
@@ -568,7 +578,7 @@ mod tests {
                 password: SealedSecret { key_id: [id; 8], nonce: [id; 12], ciphertext: vec![id] },
                 id: CredentialId([id; 16]),
                 former_ids: vec![],
-                rotated_at: None,
+                rotation: None,
             }),
             ..UpstreamSettings::new("name", url.parse().unwrap())
         };

@@ -161,5 +161,4 @@ pub struct Lease {
     pub session: SessionId,
     /// The fencing token in force.
     pub token: FencingToken,
-    pub acquired_at: Timestamp,
 }

@@ -76,7 +76,7 @@ field_by_field! {
     ClaimRule { id, settings, created_at, updated_at, admission }
 
     // Cache entries.
-    ContentAccess { size, media_type, kind, sha1, created_at, upstream_epoch }
+    ContentAccess { size, media_type, kind, sha1, created_at, create_revision, upstream_epoch }
     TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch }
     Descriptor { digest, size, media_type, kind }
     Usage { downloads, downloaded_at }
@@ -114,7 +114,7 @@ field_by_field! {
         last_identity_provider, last_claim_rule, last_swept_purge
     }
     Session { gateway, region, address, opened_at, version }
-    Lease { session, token, acquired_at }
+    Lease { session, token }
 
     // Stories.
     Story {

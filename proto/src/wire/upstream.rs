@@ -9,8 +9,10 @@ use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::registry::{GroupId, UpstreamId};
 use crate::configuration::rule::OwnedImages;
 use crate::configuration::secret::SealedSecret;
-use crate::configuration::upstream::{ApprovedSettings, Credentials, OnError, OnNotFound, Upstream, UpstreamSettings};
-use crate::epoch::Epoch;
+use crate::configuration::upstream::{
+    ApprovedSettings, Credentials, OnError, OnNotFound, Rotation, Upstream, UpstreamSettings,
+};
+use crate::epoch::{Epoch, Revision};
 use crate::image::namespace::Namespace;
 use crate::pb::meta::v1 as pb;
 use crate::time::Timestamp;
@@ -44,7 +46,7 @@ impl Record for Credentials {
             password: Some(self.password.to_message()),
             id: self.id.0.to_vec(),
             former_ids: self.former_ids.iter().map(|id| id.0.to_vec()).collect(),
-            rotated_at: self.rotated_at.map(|at| at.0),
+            rotation: self.rotation.map(|Rotation { at, revision }| pb::Rotation { at: at.0, revision: revision.0 }),
         }
     }
 
@@ -55,7 +57,7 @@ impl Record for Credentials {
             password: SealedSecret::from_message(password)?,
             id: credential_from(&m.id, "Credentials")?,
             former_ids: m.former_ids.iter().map(|id| credential_from(id, "Credentials")).collect::<Result<_, _>>()?,
-            rotated_at: m.rotated_at.map(Timestamp),
+            rotation: m.rotation.map(|m| Rotation { at: Timestamp(m.at), revision: Revision(m.revision) }),
         })
     }
 }

@@ -131,7 +131,7 @@ mod tests {
     fn signed_in(host: &str) -> UpstreamSettings {
         let password = SealedSecret { key_id: [1; 8], nonce: [1; 12], ciphertext: vec![] };
         let id = CredentialId::default();
-        let credentials = Credentials { username: "u".into(), password, id, former_ids: vec![], rotated_at: None };
+        let credentials = Credentials { username: "u".into(), password, id, former_ids: vec![], rotation: None };
         UpstreamSettings { credentials: Some(credentials), ..at(host) }
     }
 

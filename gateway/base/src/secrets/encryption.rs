@@ -176,7 +176,7 @@ impl Keyring {
             password: self.seal(Purpose::UpstreamPassword, password)?,
             id: self.credential_id(username, password),
             former_ids: self.previous.iter().map(|key| key.credential_id(username, password)).collect(),
-            rotated_at: None,
+            rotation: None,
         })
     }
 

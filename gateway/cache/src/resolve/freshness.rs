@@ -236,7 +236,8 @@ impl CachedCopies {
         now: Timestamp,
     ) -> Option<CacheStatus> {
         let settings = &view.upstream.settings;
-        if entry.upstream_epoch != view.upstream.epoch || settings.was_rotated_after(entry.checked_at) {
+        let has_new_password = settings.rotation().is_some_and(|rotation| rotation.at > entry.checked_at);
+        if entry.upstream_epoch != view.upstream.epoch || has_new_password {
             return None;
         }
         // The deleted image may be the one that the tag named, and the tag names another one by now.

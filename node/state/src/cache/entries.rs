@@ -26,7 +26,6 @@ use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context, read};
 
 pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
-    let lease = read::lease(context.rows, &completion.key)?;
     end_lease(context, &completion.key, completion.token)?;
     let id = completion.entry.upstream;
     let Some(upstream) = load::<Upstream>(context.rows, Table::Upstreams, &id_key(id.0))? else {
@@ -42,11 +41,10 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
             // Recorded now, the content would count as delivered with the new password, and be shared with other users of that.
             let has_earlier_password = match &completion.key {
                 LeaseKey::Blob { source, .. } => {
-                    upstream.settings.is_rotated() && source.credential != upstream.source().credential
+                    upstream.settings.rotation().is_some() && source.credential != upstream.source().credential
                 }
-                LeaseKey::Manifest(_) => {
-                    lease.is_some_and(|lease| upstream.settings.was_rotated_after(lease.acquired_at))
-                }
+                // A fencing token is the revision of its grant.
+                LeaseKey::Manifest(_) => upstream.settings.was_rotated_after(Revision(completion.token.0)),
             };
             if has_earlier_password || is_outdated(context, &upstream, &by_digest, completion.began)? {
                 return discard(context, completion);
@@ -108,7 +106,7 @@ fn record_fetched(
     let location = objects::record(context, fetched, is_unread)?;
     let key = table::content_key(upstream.id, &entry.repository, &digest);
     let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
-    let access = fetched.access(before.as_ref(), upstream.epoch, now);
+    let access = fetched.access(before.as_ref(), upstream.epoch, now, context.revision);
     store(context.rows, Table::ContentAccess, &key, &access)?;
     let descriptors = u32::try_from(fetched.children.len()).unwrap_or(u32::MAX);
     let group = fetched.group;
@@ -255,6 +253,7 @@ pub(crate) fn record_access_by_head(
         kind: confirmed.kind,
         sha1: None,
         created_at: context.counters.now,
+        create_revision: context.revision,
         upstream_epoch: upstream.epoch,
     };
     let key = table::content_key(*id, repository, digest);

@@ -89,7 +89,9 @@ pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Resul
             continue;
         }
         let last_use: Option<LastUse> = load(context.rows, Table::TokenUses, &key)?;
-        if last_use.is_none_or(|last_use| last_use.at < *used_at) {
+        // A time in the future, from a wrong clock, would hide all uses until then.
+        let recorded = last_use.map(|last_use| last_use.at).filter(|at| context.counters.now.age_of(*at).is_some());
+        if recorded < Some(*used_at) {
             store(context.rows, Table::TokenUses, &key, &LastUse { at: *used_at })?;
         }
     }

@@ -6,7 +6,7 @@
 
 use roadstead_proto::configuration::registry::{GroupId, Link, LinkId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::secret::SealedSecret;
-use roadstead_proto::configuration::upstream::{CredentialId, Upstream, UpstreamSettings};
+use roadstead_proto::configuration::upstream::{CredentialId, Rotation, Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -105,10 +105,14 @@ pub(crate) fn update(
     }
     check_open_elsewhere(context, &before, settings)?;
     let mut settings = settings.clone();
-    settings.note_rotation(&before.settings, context.counters.now);
+    settings.note_rotation(&before.settings, Rotation { at: context.counters.now, revision: context.revision });
     let upstream = Upstream {
         settings: settings.clone(),
-        epoch: if source_changed && !settings.is_rotated() { Epoch::from(context.revision) } else { before.epoch },
+        epoch: if source_changed && settings.rotation().is_none() {
+            Epoch::from(context.revision)
+        } else {
+            before.epoch
+        },
         updated_at: next_update_time(context, &before),
         ..before.clone()
     };

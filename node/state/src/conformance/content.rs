@@ -221,7 +221,7 @@ pub(super) async fn content_is_shared_by_upstreams_that_could_download_it<S: Met
             password,
             id: CredentialId([account; 16]),
             former_ids: vec![],
-            rotated_at: None,
+            rotation: None,
         };
         let rules = Rules::new(vec![rule]).expect("one rule");
         UpstreamSettings { credentials: (account > 0).then_some(credentials), rules, ..settings("a", url) }

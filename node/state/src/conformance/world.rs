@@ -57,7 +57,7 @@ pub fn largest_upstream(host: &str) -> UpstreamSettings {
             password,
             id: CredentialId::default(),
             former_ids: vec![],
-            rotated_at: None,
+            rotation: None,
         }),
         rules: Rules::new(vec![rule; limits::RULES_MAX]).expect("RULES_MAX rules"),
         ..settings(&text(limits::NAME_MAX), &format!("https://{host}.example/{}", "a".repeat(200)))

@@ -57,7 +57,7 @@ fn could_download_from(
         let entry = table::entry_of_reference_key(&key).ok_or_else(|| RowsError::invalid_key(Table::References))?;
         if policy.allows(&entry.repository, None)
             && content_access(rows, other, &entry.repository, digest)?
-                .is_some_and(|access| !other.settings.was_rotated_after(access.created_at))
+                .is_some_and(|access| !other.settings.was_rotated_after(access.create_revision))
         {
             return Ok(true);
         }

@@ -123,6 +123,16 @@ fn the_latest_use_is_kept_and_not_announced() {
 }
 
 #[test]
+fn a_use_that_a_wrong_clock_has_dated_in_the_future_hides_no_later_one() {
+    let mut world = groups();
+    let token = world.token(ONE, "a", "rst_a");
+    for used_at in [Timestamp(1_000_000_000), world.now] {
+        world.propose(Command::RecordTokenUses(vec![TokenUse { token, used_at }])).unwrap();
+    }
+    assert_eq!(world.last_used_at(token), Some(world.now));
+}
+
+#[test]
 fn the_token_of_the_first_start_does_not_replace_one_of_another_group() {
     let mut world = groups();
     let other = world.token(TWO, "admin", "rst_a");

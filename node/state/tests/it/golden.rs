@@ -183,6 +183,7 @@ fn rows() {
         kind: ContentKind::Manifest,
         sha1: Some([9; 20]),
         created_at: Timestamp(2),
+        create_revision: Revision(4),
         upstream_epoch: Epoch(3),
     };
     golden.add(&access);

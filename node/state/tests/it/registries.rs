@@ -292,7 +292,7 @@ fn resealing_a_password_keeps_entries_and_routes() {
         password: sealed(1),
         id: CredentialId([1; 16]),
         former_ids: vec![],
-        rotated_at: None,
+        rotation: None,
     };
     let settings = UpstreamSettings { credentials: Some(credentials), ..anonymous_upstream("a") };
     world.propose(create_upstream(registry, settings)).unwrap();

@@ -147,7 +147,7 @@ pub(crate) fn upstream_with_account(host: &str, id: u8, sealing: u8) -> Upstream
         password,
         id: CredentialId([id; 16]),
         former_ids: vec![],
-        rotated_at: None,
+        rotation: None,
     };
     UpstreamSettings { credentials: Some(credentials), ..anonymous_upstream(host) }
 }

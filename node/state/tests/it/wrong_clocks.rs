@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use roadstead_proto::cache::entry::ContentKind;
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::ContentQuery;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
+use roadstead_state::read;
 
-use crate::world::World;
+use crate::world::{World, by_digest, create_upstream, upstream_with_account};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -47,4 +51,32 @@ fn a_cleanup_that_was_abandoned_in_the_future_is_taken_over() {
     world.now = NOW;
     assert!(world.configuration().cleanup_policies[0].may_begin(NOW));
     world.propose(BEGIN_CLEANUP).unwrap();
+}
+
+#[test]
+fn only_content_of_the_current_password_is_shared_whatever_the_clock_showed() {
+    let id = UpstreamId(1);
+    for (pulled_at, rotated_at) in [(NOW.after(YEAR), NOW), (NOW, NOW.after(YEAR))] {
+        let mut world = World { now: pulled_at, ..World::new() };
+        let registry = world.registry("1", "hub");
+        world.propose(create_upstream(registry, upstream_with_account("hub", 1, 1))).unwrap();
+        world.pull(&by_digest(id, "private", b"earlier"), b"earlier", ContentKind::Manifest);
+        world.now = rotated_at;
+        let settings = upstream_with_account("hub", 2, 2);
+        world.propose(Command::UpdateUpstream { id, settings, if_updated_at: None }).unwrap();
+        world.now = NOW;
+        world.pull(&by_digest(id, "private", b"later"), b"later", ContentKind::Manifest);
+
+        let may_share = |content: &[u8]| {
+            let repository = "other".parse().unwrap();
+            let query = ContentQuery {
+                upstreams: vec![id],
+                repository,
+                digest: Digest::sha256(content),
+                region: world.region(),
+            };
+            read::content(&world.rows, &query, world.revision).unwrap().upstreams[0].may_share
+        };
+        assert_eq!((may_share(b"earlier"), may_share(b"later")), (false, true));
+    }
 }

@@ -176,7 +176,8 @@ proptest! {
         assert_round_trip(&BlobLocation { key, size, stored_at: created_at });
         let Descriptor { digest, media_type, kind, .. } = descriptor.clone();
         assert_round_trip(&descriptor);
-        assert_round_trip(&ContentAccess { size, media_type, kind, sha1, created_at, upstream_epoch });
+        let create_revision = Revision(b);
+        assert_round_trip(&ContentAccess { size, media_type, kind, sha1, created_at, create_revision, upstream_epoch });
         let checked_at = Timestamp(size);
         let upstream_etag = etag.clone();
         let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch };
@@ -191,7 +192,7 @@ proptest! {
         assert_round_trip(&Purge { epoch: upstream_epoch, at: created_at });
         let gateway = etag.unwrap_or_default();
         assert_round_trip(&Session { address: gateway.clone(), version: gateway.clone(), gateway, region, opened_at: created_at });
-        assert_round_trip(&Lease { session: SessionId(a), token: FencingToken(b), acquired_at: updated_at });
+        assert_round_trip(&Lease { session: SessionId(a), token: FencingToken(b) });
     }
 
     #[test]

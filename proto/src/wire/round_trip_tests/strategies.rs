@@ -27,7 +27,7 @@ use crate::configuration::rule::{Effect, OwnedImages, Rule, Rules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{
-    ApprovedSettings, Base, CredentialId, Credentials, OnError, OnNotFound, SourceId, UpstreamSettings,
+    ApprovedSettings, Base, CredentialId, Credentials, OnError, OnNotFound, Rotation, SourceId, UpstreamSettings,
 };
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::{Algorithm, Digest};
@@ -118,9 +118,12 @@ pub(super) fn sealed() -> impl Strategy<Value = SealedSecret> {
 
 pub(super) fn credentials() -> impl Strategy<Value = Credentials> {
     let ids = (any::<[u8; 16]>(), vec(any::<[u8; 16]>().prop_map(CredentialId), 0..3));
-    (".{0,9}", sealed(), ids, any::<Option<u64>>()).prop_map(|(username, password, (id, former_ids), rotated_at)| {
-        Credentials { username, password, id: CredentialId(id), former_ids, rotated_at: rotated_at.map(Timestamp) }
-    })
+    (".{0,9}", sealed(), ids, option::of((time(), any::<u64>()))).prop_map(
+        |(username, password, (id, former_ids), rotation)| {
+            let rotation = rotation.map(|(at, revision)| Rotation { at, revision: Revision(revision) });
+            Credentials { username, password, id: CredentialId(id), former_ids, rotation }
+        },
+    )
 }
 
 pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
@@ -510,6 +513,7 @@ pub(super) fn content_access() -> impl Strategy<Value = ContentAccess> {
             kind,
             sha1,
             created_at,
+            create_revision: Revision(!epoch),
             upstream_epoch: Epoch(epoch),
         },
     )

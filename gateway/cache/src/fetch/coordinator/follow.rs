@@ -10,6 +10,7 @@ use roadstead_base::metrics::DownloadMetrics;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind};
 use roadstead_proto::cache::lease::Holder;
+use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::{limits, trace};
 use roadstead_rpc::Dialer;
@@ -214,6 +215,7 @@ impl Follower {
                 kind: ContentKind::Blob,
                 sha1: None,
                 created_at: location.stored_at,
+                create_revision: Revision::default(),
                 upstream_epoch: target.view.upstream.epoch,
             };
             self.access.stored(download, AccessibleContent { access, location: Some(location) }).await;

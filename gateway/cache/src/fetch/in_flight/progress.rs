@@ -94,7 +94,7 @@ impl DownloadProgress {
 #[cfg(test)]
 mod tests {
     use roadstead_proto::cache::entry::{ContentAccess, ContentKind};
-    use roadstead_proto::epoch::Epoch;
+    use roadstead_proto::epoch::{Epoch, Revision};
     use roadstead_proto::image::media_type::MediaType;
     use roadstead_proto::time::Timestamp;
 
@@ -108,6 +108,7 @@ mod tests {
             kind: ContentKind::Blob,
             sha1: None,
             created_at: Timestamp(0),
+            create_revision: Revision::default(),
             upstream_epoch: Epoch::default(),
         };
         let stored = DownloadState::AlreadyStored(Box::new(AccessibleContent { access, location: None }));

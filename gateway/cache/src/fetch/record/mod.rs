@@ -118,7 +118,7 @@ impl Recorder {
     /// The content access that the metadata will have, as far as this gateway knows the earlier one.
     pub(super) fn access(&self, target: &RecordTarget, content: &FetchedContent) -> ContentAccess {
         let before = self.metadata.access(&target.entry, target.upstream_epoch, &content.object.digest);
-        content.access(before.as_ref(), target.upstream_epoch, self.clock.now())
+        content.access(before.as_ref(), target.upstream_epoch, self.clock.now(), Revision::default())
     }
 
     /// Uploads a body to object storage. Returns whether it was stored. A failure is only logged, because clients get
