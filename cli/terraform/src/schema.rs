@@ -1,8 +1,5 @@
 //! The attributes of a resource, their types, and which values are invalid.
 
-use std::fmt::Display;
-use std::str::FromStr;
-
 use roadstead_api::spec::{Field, FieldKind};
 use serde_json::{Value, json};
 
@@ -101,23 +98,17 @@ pub(super) fn select(attributes: &[Attribute], object: &Object) -> Object {
     attributes.iter().map(pair).collect()
 }
 
-/// The parser of a text that the server stores as it is written.
-pub(super) fn parses<T: FromStr<Err: Display>>(value: &Value) -> Result<Value, String> {
-    parse::<T>(value).map(|_| value.clone())
-}
-
-fn parse<T: FromStr<Err: Display>>(value: &Value) -> Result<T, String> {
-    value.as_str().unwrap_or_default().parse().map_err(|error: T::Err| error.to_string())
-}
-
 impl From<&'static Field> for Attribute {
     fn from(field: &'static Field) -> Self {
         let value_type = match &field.kind {
             FieldKind::Bool => Type::Bool,
+            FieldKind::Number if field.name == "group_id" => Type::Id("group"),
+            FieldKind::Number if field.name == "provider_id" => Type::Id("identity_provider"),
             FieldKind::Number | FieldKind::Seconds => Type::Number,
             FieldKind::Text => Type::Text,
             FieldKind::OneOf(names) => Type::OneOf(names.iter().map(String::as_str).collect()),
             FieldKind::Texts => Type::list_of(Type::Text),
+            FieldKind::TextsByName => Type::Map,
             FieldKind::Objects(fields) => Type::Objects(fields.iter().map(Self::from).collect()),
         };
         let source = if field.is_required { Source::Required } else { Source::Optional(field.default.clone()) };
@@ -133,6 +124,11 @@ impl Attribute {
     /// The attribute for the field with this name in a specification.
     pub(super) fn of(spec: &'static [Field], name: &str) -> Self {
         Self::from(spec.iter().find(|field| field.name == name).expect("the specification has this field"))
+    }
+
+    /// The attributes for all fields of a specification, and the ID with its description.
+    pub(super) fn all_of(spec: &'static [Field], id: &'static str) -> Vec<Self> {
+        spec.iter().map(Self::from).chain([Self::id(id)]).collect()
     }
 
     pub(super) fn required(name: &'static str, value_type: Type, description: &'static str) -> Self {
@@ -238,10 +234,6 @@ impl Attribute {
 impl Type {
     pub(super) fn list_of(item: Self) -> Self {
         Self::List(Box::new(item))
-    }
-
-    pub(super) fn one_of<T: Copy>(values: &[T], name: fn(T) -> &'static str) -> Self {
-        Self::OneOf(values.iter().copied().map(name).collect())
     }
 
     /// Removes the fields of nested objects that a later version of the API may add.

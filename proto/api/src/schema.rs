@@ -189,7 +189,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{ClaimRuleFields, GroupName, RuleList, TokenSpec, UpstreamSpec};
+    use crate::{ClaimRuleSpec, GroupName, RuleList, TokenSpec, UpstreamSpec};
 
     fn read<T: JsonSchema>(value: Value) -> Result<Value, SchemaError> {
         conform(&schema_of::<T>(), value, UnknownKeys::Reject)
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(read::<UpstreamSpec>(upstream), Ok(expected));
         let rule = json!({ "provider_id": "1", "claims": { "protected": true }, "group_id": "7", "role": "reader" });
         let expected = json!({ "provider_id": 1, "claims": { "protected": "true" }, "group_id": 7, "role": "reader" });
-        assert_eq!(read::<ClaimRuleFields>(rule), Ok(expected));
+        assert_eq!(read::<ClaimRuleSpec>(rule), Ok(expected));
     }
 
     #[test]

@@ -13,13 +13,20 @@ use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{CleanupPolicySpec, RegistrySpec, TokenSpec, UpstreamSpec, WarmUpSpec};
+use crate::{
+    ClaimRuleSpec, CleanupPolicySpec, GitLabSpec, GroupSpec, IdentityProviderSpec, RegistrySpec, TokenSpec,
+    UpstreamSpec, WarmUpSpec,
+};
 
 pub static UPSTREAM: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<UpstreamSpec>);
 pub static REGISTRY: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<RegistrySpec>);
 pub static TOKEN: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<TokenSpec>);
 pub static CLEANUP_POLICY: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<CleanupPolicySpec>);
 pub static WARM_UP: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<WarmUpSpec>);
+pub static GROUP: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GroupSpec>);
+pub static IDENTITY_PROVIDER: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<IdentityProviderSpec>);
+pub static CLAIM_RULE: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<ClaimRuleSpec>);
+pub static GITLAB: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GitLabSpec>);
 
 /// The fields of an upstream that every client treats alike. Clients handle the name, the address and the credentials themselves,
 /// and `cache_validity_hours` is the form that `/api/v4` has of `cache_validity_seconds`.
@@ -87,6 +94,7 @@ pub enum FieldKind {
     Text,
     OneOf(Vec<String>),
     Texts,
+    TextsByName,
     /// A list of objects with these fields. The list is validated as a whole.
     Objects(Vec<Field>),
 }
@@ -151,10 +159,11 @@ fn properties(schema: &Value) -> Vec<Field> {
 
 fn kind(name: &str, schema: &Value) -> FieldKind {
     let names = enum_names(schema);
-    match ["boolean", "integer", "array"].into_iter().find(|name| has_type(schema, name)) {
+    match ["boolean", "integer", "object", "array"].into_iter().find(|name| has_type(schema, name)) {
         Some("boolean") => FieldKind::Bool,
         Some("integer") if name.ends_with("_seconds") => FieldKind::Seconds,
         Some("integer") => FieldKind::Number,
+        Some("object") => FieldKind::TextsByName,
         Some(_) if has_type(&schema["items"], "object") => FieldKind::Objects(properties(&schema["items"])),
         Some(_) => FieldKind::Texts,
         None if names.is_empty() => FieldKind::Text,
@@ -203,6 +212,7 @@ mod tests {
         assert_eq!(setting("counterparts").stored(&json!(["a=b"])), Ok(json!(["a = b"])));
         assert_eq!(setting("stands_for").stored(&json!("")), Ok(Value::Null));
         assert!(setting("cache_validity_seconds").stored(&json!(-1)).unwrap_err().starts_with("must be 0 to"));
+        assert!(GROUP[0].stored(&json!("17")).unwrap_err().ends_with("not a number"));
     }
 
     /// Otherwise `export` would leave the setting out, and `apply` would change it at every run.
@@ -216,7 +226,9 @@ mod tests {
 
     #[test]
     fn every_field_has_a_description_and_a_valid_default() {
-        for field in [&UPSTREAM, &REGISTRY, &TOKEN, &CLEANUP_POLICY, &WARM_UP].into_iter().flat_map(|all| all.iter()) {
+        let specs =
+            [&UPSTREAM, &REGISTRY, &TOKEN, &CLEANUP_POLICY, &WARM_UP, &GROUP, &IDENTITY_PROVIDER, &CLAIM_RULE, &GITLAB];
+        for field in specs.into_iter().flat_map(|all| all.iter()) {
             assert!(!field.description.is_empty(), "{}", field.name);
             assert!(field.is_required || field.stored(&field.default).as_ref() == Ok(&field.default), "{}", field.name);
         }

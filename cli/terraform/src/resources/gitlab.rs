@@ -1,14 +1,12 @@
 //! `roadstead_gitlab`.
 
 use async_trait::async_trait;
-use roadstead_api::{Role, v1};
-use roadstead_proto::configuration::identity_provider::WebUrl;
-use roadstead_proto::image::pattern::Pattern;
+use roadstead_api::{spec, v1};
 use serde_json::json;
 
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server, check_absent};
-use crate::schema::{Attribute, Schema, Type, parses};
+use crate::schema::{Attribute, Schema};
 use crate::values::Object;
 
 /// A server has one GitLab instance.
@@ -24,24 +22,10 @@ fn with_id(mut instance: Object) -> Object {
 #[async_trait]
 impl Resource for GitLab {
     fn schema(&self) -> Schema {
-        let rule = vec![
-            Attribute::required("project", Type::Text, "A pattern of project paths, such as `platform/**`.")
-                .parser(parses::<Pattern>),
-            Attribute::required("group_id", Type::Id("group"), "The group of their jobs."),
-            Attribute::required("role", Type::one_of(Role::ALL, Role::name), "The role of their jobs."),
-        ];
         Schema {
             name: "gitlab",
             description: "The GitLab instance whose job tokens (`CI_JOB_TOKEN`) are accepted. A server has at most one. Needs the role admin.",
-            attributes: vec![
-                Attribute::required("url", Type::Text, "The URL of the instance.").parser(parses::<WebUrl>),
-                Attribute::required(
-                    "rules",
-                    Type::Objects(rule),
-                    "The groups of its projects. The most specific rule decides.",
-                ),
-                Attribute::id("Always 1."),
-            ],
+            attributes: Attribute::all_of(&spec::GITLAB, "Always 1."),
         }
     }
 

@@ -1,7 +1,7 @@
 //! `roadstead_group`.
 
 use async_trait::async_trait;
-use roadstead_api::{GroupName, v1};
+use roadstead_api::{GroupName, spec, v1};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -28,14 +28,7 @@ impl Resource for Group {
         Schema {
             name: "group",
             description: "A team, with its own virtual registries, upstreams and tokens. Needs the role admin. A group is only deleted once it is empty.",
-            attributes: vec![
-                Attribute::required(
-                    "path",
-                    Type::Text,
-                    "Its path, such as `team-a` or `platform/ci`. It cannot be changed.",
-                ),
-                Attribute::id("The ID of the group."),
-            ],
+            attributes: Attribute::all_of(&spec::GROUP, "The ID of the group."),
         }
     }
 

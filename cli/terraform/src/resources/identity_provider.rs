@@ -1,14 +1,11 @@
 //! `roadstead_identity_provider`.
 
-use roadstead_api::{IdentityProvider, IdentityProviderFields, IdentityProviderKind, v1};
-use roadstead_proto::configuration::identity_provider::WebUrl;
-use roadstead_proto::text::DisplayName;
-use serde_json::Value;
+use roadstead_api::{IdentityProvider, IdentityProviderSpec, spec, v1};
 
 use super::admin_collection::AdminCollection;
-use crate::schema::{Attribute, Schema, Type, parses};
+use crate::schema::{Attribute, Schema};
 
-pub(super) const RESOURCE: AdminCollection<IdentityProviderFields, IdentityProvider> = AdminCollection {
+pub(super) const RESOURCE: AdminCollection<IdentityProviderSpec, IdentityProvider> = AdminCollection {
     list: v1::LIST_IDENTITY_PROVIDERS,
     show: v1::SHOW_IDENTITY_PROVIDER,
     create: v1::CREATE_IDENTITY_PROVIDER,
@@ -18,22 +15,9 @@ pub(super) const RESOURCE: AdminCollection<IdentityProviderFields, IdentityProvi
 };
 
 fn schema() -> Schema {
-    let kinds = Type::one_of(IdentityProviderKind::ALL, IdentityProviderKind::name);
     Schema {
         name: "identity_provider",
         description: "A system whose ID tokens CI jobs sign in with. A `roadstead_claim_rule` gives these jobs a group and a role. Needs the role admin.",
-        attributes: vec![
-            Attribute::required("name", Type::Text, "Its name, unique.").parser(parses::<DisplayName>),
-            Attribute::required("kind", kinds, "The kind of system."),
-            Attribute::required("issuer", Type::Text, "The exact `iss` claim of its tokens.").parser(parses::<WebUrl>),
-            Attribute::required("audience", Type::Text, "The `aud` claim of its tokens."),
-            Attribute::optional(
-                "jwks_url",
-                Type::Text,
-                "The URL of its keys. Default: found by discovery at the issuer.",
-            )
-            .parser(|url| if url == "" { Ok(Value::Null) } else { parses::<WebUrl>(url) }),
-            Attribute::id("The ID of the identity provider."),
-        ],
+        attributes: Attribute::all_of(&spec::IDENTITY_PROVIDER, "The ID of the identity provider."),
     }
 }

@@ -5,14 +5,14 @@ use roadstead_proto::configuration::token::Role;
 
 use super::{Endpoint, Lines};
 use crate::{
-    Activity, Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleFields, Cluster, Expiry, Explanation,
+    Activity, Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleSpec, Cluster, Expiry, Explanation,
     ExplanationQuery, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
-    Group, GroupFields, GroupName, GroupQuery, IdentityProvider, IdentityProviderFields, ImageDetails,
-    ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled,
-    PulledQuery, PurgedImage, Record, Refusals, Resealed, Rule, RuleList, RuleTrial, RuleTrialQuery, Savings,
-    SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Token,
-    TokenSpec, Traffic, TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, Unused, UnusedQuery, UpstreamOrder,
-    UpstreamSpec, Usage, UsageQuery, WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
+    Group, GroupName, GroupQuery, GroupSpec, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery,
+    ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, PurgedImage,
+    Record, Refusals, Resealed, Rule, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp,
+    Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Token, TokenSpec, Traffic, TrafficFilter,
+    TrafficQuery, UnlinkedUpstreamFields, Unused, UnusedQuery, UpstreamOrder, UpstreamSpec, Usage, UsageQuery,
+    WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -23,7 +23,7 @@ pub const LIST_GROUPS: Endpoint<(), (), Vec<Group>> = Endpoint::get(
     "List the caller's group and those that share upstreams with it, or all for an admin",
 )
 .paginated();
-pub const CREATE_GROUP: Endpoint<(), GroupFields, Group> =
+pub const CREATE_GROUP: Endpoint<(), GroupSpec, Group> =
     Endpoint::post("G2", "/api/v1/groups", "Create a group").role(Role::Admin);
 pub const SHOW_GROUP: Endpoint<GroupName, (), Group> = Endpoint::get("G3", "/api/v1/groups/{id}", "Show a group");
 pub const DELETE_GROUP: Endpoint<GroupName, (), ()> =
@@ -119,22 +119,22 @@ pub const RESEAL_SECRETS: Endpoint<(), (), Resealed> =
 
 pub const LIST_IDENTITY_PROVIDERS: Endpoint<(), (), Vec<IdentityProvider>> =
     Endpoint::get("I1-list", "/api/v1/identity_providers", "List the identity providers").role(Role::Admin);
-pub const CREATE_IDENTITY_PROVIDER: Endpoint<(), IdentityProviderFields, IdentityProvider> =
+pub const CREATE_IDENTITY_PROVIDER: Endpoint<(), IdentityProviderSpec, IdentityProvider> =
     Endpoint::post("I1-create", "/api/v1/identity_providers", "Create an identity provider").role(Role::Admin);
 pub const SHOW_IDENTITY_PROVIDER: Endpoint<u64, (), IdentityProvider> =
     Endpoint::get("I1-show", "/api/v1/identity_providers/{id}", "Show an identity provider").role(Role::Admin);
-pub const REPLACE_IDENTITY_PROVIDER: Endpoint<u64, IdentityProviderFields, IdentityProvider> =
+pub const REPLACE_IDENTITY_PROVIDER: Endpoint<u64, IdentityProviderSpec, IdentityProvider> =
     Endpoint::put("I1-replace", "/api/v1/identity_providers/{id}", "Replace an identity provider").role(Role::Admin);
 pub const DELETE_IDENTITY_PROVIDER: Endpoint<u64, (), ()> =
     Endpoint::delete("I1-delete", "/api/v1/identity_providers/{id}", "Delete an identity provider and its claim rules")
         .role(Role::Admin);
 pub const LIST_CLAIM_RULES: Endpoint<(), (), Vec<ClaimRule>> =
     Endpoint::get("I2-list", "/api/v1/claim_rules", "List claim rules").role(Role::Admin);
-pub const CREATE_CLAIM_RULE: Endpoint<(), ClaimRuleFields, ClaimRule> =
+pub const CREATE_CLAIM_RULE: Endpoint<(), ClaimRuleSpec, ClaimRule> =
     Endpoint::post("I2-create", "/api/v1/claim_rules", "Create a claim rule").role(Role::Admin).may_be_missing();
 pub const SHOW_CLAIM_RULE: Endpoint<u64, (), ClaimRule> =
     Endpoint::get("I2-show", "/api/v1/claim_rules/{id}", "Show a claim rule").role(Role::Admin);
-pub const REPLACE_CLAIM_RULE: Endpoint<u64, ClaimRuleFields, ClaimRule> =
+pub const REPLACE_CLAIM_RULE: Endpoint<u64, ClaimRuleSpec, ClaimRule> =
     Endpoint::put("I2-replace", "/api/v1/claim_rules/{id}", "Replace a claim rule").role(Role::Admin);
 pub const DELETE_CLAIM_RULE: Endpoint<u64, (), ()> =
     Endpoint::delete("I2-delete", "/api/v1/claim_rules/{id}", "Delete a claim rule").role(Role::Admin);

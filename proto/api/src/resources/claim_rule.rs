@@ -1,12 +1,15 @@
 use std::collections::BTreeMap;
 
 use roadstead_proto::configuration::identity_provider as domain;
+use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::group::GroupName;
 use super::token::Role;
 use crate::Time;
+use crate::spec::{FieldError, Spec, invalid};
 
 /// Accepts ID tokens of a provider by their claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -14,7 +17,7 @@ pub struct ClaimRule {
     /// Its ID.
     pub id: u64,
     #[serde(flatten)]
-    pub settings: ClaimRuleFields,
+    pub settings: ClaimRuleSpec,
     /// When it was created.
     pub created_at: Time,
     /// When it last changed.
@@ -23,15 +26,38 @@ pub struct ClaimRule {
 
 /// The settings of a claim rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ClaimRuleFields {
+pub struct ClaimRuleSpec {
     /// The identity provider of the tokens.
     pub provider_id: u64,
-    /// The claims that a token must have: names with patterns of their values.
+    /// The claims that a token must have: 1 to 20 names, with a pattern of the value for each.
     pub claims: BTreeMap<String, String>,
     /// The group of jobs with such a token.
     pub group_id: GroupName,
     /// The role of these jobs.
     pub role: Role,
+}
+
+impl ClaimRuleSpec {
+    pub fn parsed_claims(&self) -> Result<domain::Claims, FieldError> {
+        let parse = |(name, value): (&String, &String)| {
+            Ok(domain::Claim {
+                name: name.parse().map_err(|error| format!("a name {error}"))?,
+                value: value.parse().map_err(|error| format!("{name} {error}"))?,
+            })
+        };
+        let claims: Result<_, String> = self.claims.iter().take(limits::CLAIMS_PER_RULE_MAX + 1).map(parse).collect();
+        domain::Claims::new(claims.map_err(invalid("claims"))?).map_err(invalid("claims"))
+    }
+}
+
+impl Spec for ClaimRuleSpec {
+    fn example() -> Value {
+        json!({ "provider_id": 1, "claims": { "sub": "example" }, "group_id": 1, "role": "reader" })
+    }
+
+    fn stored(&self) -> Result<Value, FieldError> {
+        self.parsed_claims().map(|_| json!(self))
+    }
 }
 
 impl From<&domain::ClaimRule> for ClaimRule {
@@ -40,7 +66,7 @@ impl From<&domain::ClaimRule> for ClaimRule {
         let claims = claims.as_slice().iter();
         Self {
             id: rule.id.0,
-            settings: ClaimRuleFields {
+            settings: ClaimRuleSpec {
                 provider_id: provider.0,
                 claims: claims.map(|claim| (claim.name.as_str().to_owned(), claim.value.to_string())).collect(),
                 group_id: GroupName::Id(group.0),

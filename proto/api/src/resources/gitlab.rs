@@ -1,28 +1,31 @@
 use roadstead_proto::configuration::identity_provider as domain;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::group::GroupName;
 use super::token::Role;
 use crate::Time;
+use crate::spec::{FieldError, Spec, invalid};
 
 /// The GitLab instance whose job tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GitLab {
     #[serde(flatten)]
-    pub settings: GitLabFields,
+    pub settings: GitLabSpec,
     /// When it last changed.
     pub updated_at: Time,
 }
 
 /// The settings of a GitLab instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct GitLabFields {
-    /// Its URL.
+pub struct GitLabSpec {
+    /// The URL of the instance.
     #[schemars(length(max = limits::WEB_URL_MAX))]
     pub url: String,
-    /// Assign projects to groups; the most specific rule decides.
+    /// The groups of its projects. The most specific rule decides.
     pub rules: Vec<ProjectRule>,
 }
 
@@ -30,7 +33,7 @@ pub struct GitLabFields {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct GitLabChange {
     #[serde(flatten)]
-    pub settings: GitLabFields,
+    pub settings: GitLabSpec,
     /// Refuses the change unless this is the `updated_at` of the instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_updated_at: Option<Time>,
@@ -47,6 +50,34 @@ pub struct ProjectRule {
     pub role: Role,
 }
 
+impl GitLabSpec {
+    /// Validates the fields. `find_group` looks up the group of each rule.
+    pub fn parsed<E: From<FieldError>>(
+        &self,
+        find_group: impl Fn(&GroupName) -> Result<GroupId, E>,
+    ) -> Result<(domain::WebUrl, domain::ProjectRules), E> {
+        let url = self.url.parse().map_err(invalid("url"))?;
+        let parse = |(number, rule): (usize, &ProjectRule)| {
+            let refused = |error| invalid("rules")(format!("rule {number}: project {error}"));
+            let project = rule.project.parse().map_err(refused)?;
+            Ok(domain::ProjectRule { project, group: find_group(&rule.group_id)?, role: rule.role.into() })
+        };
+        let rules = (1..).zip(&self.rules).map(parse).collect::<Result<_, E>>()?;
+        Ok((url, domain::ProjectRules::new(rules).map_err(invalid("rules"))?))
+    }
+}
+
+impl Spec for GitLabSpec {
+    fn example() -> Value {
+        json!({ "url": "https://gitlab.example", "rules": [] })
+    }
+
+    fn stored(&self) -> Result<Value, FieldError> {
+        // Only the server knows which groups exist.
+        self.parsed(|_| Ok(GroupId(1))).map(|_| json!(self))
+    }
+}
+
 impl From<&domain::GitLabInstance> for GitLab {
     fn from(instance: &domain::GitLabInstance) -> Self {
         let rule = |rule: &domain::ProjectRule| ProjectRule {
@@ -56,7 +87,7 @@ impl From<&domain::GitLabInstance> for GitLab {
         };
         let rules = instance.rules.as_slice().iter().map(rule).collect();
         Self {
-            settings: GitLabFields { url: instance.url.as_str().to_owned(), rules },
+            settings: GitLabSpec { url: instance.url.as_str().to_owned(), rules },
             updated_at: instance.updated_at.into(),
         }
     }

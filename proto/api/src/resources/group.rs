@@ -4,9 +4,11 @@ use roadstead_proto::configuration::registry::{self as domain, GroupId, GroupRef
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::Time;
 use crate::schema::GROUP;
+use crate::spec::{FieldError, Spec, invalid};
 
 /// A group: the unit of tenancy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -21,8 +23,8 @@ pub struct Group {
 
 /// Creates a group.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct GroupFields {
-    /// Its path, such as `team-a` or `platform/ci`; not a number.
+pub struct GroupSpec {
+    /// Its path, such as `team-a` or `platform/ci`; not a number. It cannot be changed.
     #[schemars(extend("pattern" = GROUP, "maxLength" = limits::GROUP_PATH_MAX))]
     pub path: String,
 }
@@ -45,6 +47,23 @@ pub enum GroupName {
 pub struct GroupQuery {
     /// Filter by group.
     pub group_id: Option<GroupName>,
+}
+
+impl GroupSpec {
+    pub fn parsed_path(&self) -> Result<domain::GroupPath, FieldError> {
+        let expected = "must be letters, digits, `_`, `-` and `.`, divided by `/`, and not a number";
+        self.path.parse().map_err(|_| invalid("path")(expected))
+    }
+}
+
+impl Spec for GroupSpec {
+    fn example() -> Value {
+        json!({ "path": "example" })
+    }
+
+    fn stored(&self) -> Result<Value, FieldError> {
+        self.parsed_path().map(|_| json!(self))
+    }
 }
 
 impl From<&domain::Group> for Group {

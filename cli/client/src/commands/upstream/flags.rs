@@ -53,7 +53,7 @@ fn flag(field: &'static Field) -> Arg {
             (flag.value_name("CHOICE").value_parser(names.map(Value::from)), "")
         }
         FieldKind::Texts => (flag.value_name("TEXT").action(ArgAction::Append), " Can be repeated; '' removes all."),
-        FieldKind::Text | FieldKind::Objects(_) => (flag.value_name("TEXT"), ""),
+        FieldKind::Text | FieldKind::TextsByName | FieldKind::Objects(_) => (flag.value_name("TEXT"), ""),
     };
     flag.help(format!("{}{hint}", field.description).trim_end_matches('.').to_owned())
 }

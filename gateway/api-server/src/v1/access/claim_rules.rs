@@ -1,12 +1,9 @@
 //! Claim rules: which ID tokens of a provider are accepted, and with which group and role: I2.
 
-use std::collections::BTreeMap;
-
-use roadstead_api::{ClaimRule, ClaimRuleFields, v1};
+use roadstead_api::{ClaimRule, ClaimRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::identity_provider::{self, Claim, ClaimRuleSettings, Claims};
+use roadstead_proto::configuration::identity_provider::{self, ClaimRuleSettings};
 use roadstead_proto::configuration::registry::{ClaimRuleId, IdentityProviderId};
-use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 
@@ -29,19 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn claims(fields: &BTreeMap<String, String>) -> Result<Claims, ApiError> {
-    let refused = |reason: &dyn std::fmt::Display| ApiError::field("claims", reason);
-    let parse = |(name, value): (&String, &String)| {
-        Ok(Claim {
-            name: name.parse().map_err(|error| refused(&format_args!("a name {error}")))?,
-            value: value.parse().map_err(|error| refused(&format_args!("{name} {error}")))?,
-        })
-    };
-    let claims = fields.iter().take(limits::CLAIMS_PER_RULE_MAX + 1).map(parse).collect::<Result<_, ApiError>>()?;
-    Claims::new(claims).map_err(|error| refused(&error))
-}
-
-fn settings(fields: &ClaimRuleFields, configuration: &Configuration) -> Result<ClaimRuleSettings, ApiError> {
+fn settings(fields: &ClaimRuleSpec, configuration: &Configuration) -> Result<ClaimRuleSettings, ApiError> {
     let provider = IdentityProviderId(fields.provider_id);
     if !configuration.identity_providers.iter().any(|other| other.id == provider) {
         return Err(ApiError::NotFound);
@@ -49,7 +34,7 @@ fn settings(fields: &ClaimRuleFields, configuration: &Configuration) -> Result<C
     Ok(ClaimRuleSettings {
         provider,
         group: find_group(configuration, &fields.group_id)?.id,
-        claims: claims(&fields.claims)?,
+        claims: fields.parsed_claims()?,
         role: fields.role.into(),
     })
 }
@@ -70,13 +55,13 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
     Reply::json(&ClaimRule::from(find(&call.configuration().await?, id)?))
 }
 
-async fn create(call: Call, fields: ClaimRuleFields) -> Result<Reply, ApiError> {
+async fn create(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
     call.authorise_admin()?;
     let settings = settings(&fields, &call.configuration().await?)?;
     put(&call, None, settings).await
 }
 
-async fn replace(call: Call, fields: ClaimRuleFields) -> Result<Reply, ApiError> {
+async fn replace(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
     call.authorise_admin()?;
     let id = ClaimRuleId(call.id());
     let configuration = call.configuration().await?;

@@ -1,8 +1,7 @@
 //! The GitLab instance whose job tokens are accepted: I3.
 
-use roadstead_api::{self as api, GitLab, GitLabChange, ProjectRule, RuleChanges, v1};
+use roadstead_api::{self as api, GitLab, GitLabChange, RuleChanges, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::identity_provider::{self, ProjectRules};
 use roadstead_proto::metadata::command::Command;
 
 use crate::call::{AccessCall, find_group};
@@ -16,19 +15,6 @@ pub(super) fn routes() -> Vec<Route> {
         Route::with(v1::REPLACE_GITLAB, replace),
         Route::new(v1::DELETE_GITLAB, delete),
     ]
-}
-
-fn rules(rules: &[ProjectRule], configuration: &Configuration) -> Result<ProjectRules, ApiError> {
-    let parse = |(number, rule): (usize, &ProjectRule)| {
-        let refused = |error| ApiError::field("rules", format_args!("rule {number}: project {error}"));
-        Ok(identity_provider::ProjectRule {
-            project: rule.project.parse().map_err(refused)?,
-            group: find_group(configuration, &rule.group_id)?.id,
-            role: rule.role.into(),
-        })
-    };
-    let parsed = (1..).zip(rules).map(parse).collect::<Result<_, ApiError>>()?;
-    ProjectRules::new(parsed).map_err(|error| ApiError::field("rules", error))
 }
 
 fn shown(configuration: &Configuration) -> Result<Reply, ApiError> {
@@ -45,8 +31,7 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
     let _exclusive = call.services.gitlab_change.lock().await;
     let configuration = call.configuration().await?;
     let stored = configuration.gitlab.as_ref();
-    let url = settings.url.parse().map_err(|error| ApiError::field("url", error))?;
-    let rules = rules(&settings.rules, &configuration)?;
+    let (url, rules) = settings.parsed(|name| find_group(&configuration, name).map(|group| group.id))?;
     let before = stored.map(|instance| instance.rules.as_slice()).unwrap_or_default();
     let changes = RuleChanges::between(before, rules.as_slice(), |rule| {
         format!("{} as {} in group {}", rule.project, api::Role::from(rule.role), rule.group.0)

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use roadstead_api::{self as api, GroupFields, GroupName, v1};
+use roadstead_api::{self as api, GroupName, GroupSpec, v1};
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -33,11 +33,9 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
     call.page_of(visible, api::Group::from)
 }
 
-async fn create(call: Call, fields: GroupFields) -> Result<Reply, ApiError> {
+async fn create(call: Call, fields: GroupSpec) -> Result<Reply, ApiError> {
     call.authorise_admin()?;
-    let invalid =
-        |_| ApiError::field("path", "must be letters, digits, `_`, `-` and `.`, divided by `/`, and not a number");
-    let (outcome, configuration) = call.change(Command::CreateGroup(fields.path.parse().map_err(invalid)?)).await?;
+    let (outcome, configuration) = call.change(Command::CreateGroup(fields.parsed_path()?)).await?;
     let Outcome::GroupCreated(id) = outcome else { return Err(unexpected(&outcome)) };
     Reply::json(&api::Group::from(find_group(&configuration, &GroupName::Id(id.0))?))
 }

@@ -1,8 +1,8 @@
 //! Identity providers whose ID tokens are accepted: I1.
 
-use roadstead_api::{IdentityProvider, IdentityProviderFields, v1};
+use roadstead_api::{IdentityProvider, IdentityProviderSpec, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::identity_provider::{self, Jwks, ProviderSettings};
+use roadstead_proto::configuration::identity_provider;
 use roadstead_proto::configuration::registry::IdentityProviderId;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
@@ -24,22 +24,6 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn settings(fields: &IdentityProviderFields) -> Result<ProviderSettings, ApiError> {
-    fn parse<T: std::str::FromStr<Err: ToString>>(name: &'static str, text: &str) -> Result<T, ApiError> {
-        text.parse().map_err(|error: T::Err| ApiError::field(name, error))
-    }
-    Ok(ProviderSettings {
-        name: parse("name", &fields.name)?,
-        kind: fields.kind.into(),
-        issuer: parse("issuer", &fields.issuer)?,
-        audience: parse("audience", &fields.audience)?,
-        jwks: match fields.jwks_url.as_deref().filter(|text| !text.is_empty()) {
-            Some(text) => Jwks::Url(parse("jwks_url", text)?),
-            None => Jwks::Discovery,
-        },
-    })
-}
-
 fn find(
     configuration: &Configuration,
     id: IdentityProviderId,
@@ -59,20 +43,20 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
     Reply::json(&IdentityProvider::from(find(&call.configuration().await?, id)?))
 }
 
-async fn create(call: Call, fields: IdentityProviderFields) -> Result<Reply, ApiError> {
+async fn create(call: Call, fields: IdentityProviderSpec) -> Result<Reply, ApiError> {
     call.authorise_admin()?;
     put(&call, None, &fields).await
 }
 
-async fn replace(call: Call, fields: IdentityProviderFields) -> Result<Reply, ApiError> {
+async fn replace(call: Call, fields: IdentityProviderSpec) -> Result<Reply, ApiError> {
     call.authorise_admin()?;
     let id = IdentityProviderId(call.id());
     find(&call.configuration().await?, id)?;
     put(&call, Some(id), &fields).await
 }
 
-async fn put(call: &Call, id: Option<IdentityProviderId>, fields: &IdentityProviderFields) -> Result<Reply, ApiError> {
-    let settings = settings(fields)?;
+async fn put(call: &Call, id: Option<IdentityProviderId>, fields: &IdentityProviderSpec) -> Result<Reply, ApiError> {
+    let settings = fields.parsed()?;
     let at_most = limits::IDENTITY_PROVIDERS_MAX;
     let (outcome, configuration) = call.change(Command::PutIdentityProvider { id, settings, at_most }).await?;
     let Outcome::IdentityProviderPut(id) = outcome else { return Err(unexpected(&outcome)) };

@@ -6,7 +6,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::{ClaimRule, ClaimRuleFields, IdentityProviderKind, v1};
+use roadstead_api::{ClaimRule, ClaimRuleSpec, IdentityProviderKind, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::grant::{self, Groups, ROLES};
@@ -61,7 +61,7 @@ async fn page(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> 
     )
 }
 
-async fn read(visit: &Visit, id: u64) -> Result<ClaimRuleFields> {
+async fn read(visit: &Visit, id: u64) -> Result<ClaimRuleSpec> {
     Ok(visit.api.call(v1::SHOW_CLAIM_RULE.id(id)).await?.settings)
 }
 
@@ -114,7 +114,7 @@ async fn save(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
 
 async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result<ClaimRule> {
     let (group_id, role) = grant::of_form(visit)?;
-    let fields = ClaimRuleFields { provider_id, claims: parse_claims(&visit.form.lines("claims"))?, group_id, role };
+    let fields = ClaimRuleSpec { provider_id, claims: parse_claims(&visit.form.lines("claims"))?, group_id, role };
     match id {
         Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await,
         None => visit.api.call(v1::CREATE_CLAIM_RULE.fields(&fields)).await,

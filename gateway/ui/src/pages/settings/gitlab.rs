@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::Router;
 use axum::routing::{get, post};
-use roadstead_api::{GitLab, GitLabChange, GitLabFields, ProjectRule, v1};
+use roadstead_api::{GitLab, GitLabChange, GitLabSpec, ProjectRule, v1};
 
 use super::frame::{GITLAB, Headline};
 use super::grant::{self, Groups, ROLES};
@@ -25,7 +25,7 @@ pub fn routes() -> Router {
 #[template(path = "settings/gitlab.html")]
 struct GitLabPage<'a> {
     headline: Headline,
-    instance: Option<GitLabFields>,
+    instance: Option<GitLabSpec>,
     rows: Excerpt,
     groups: Groups,
     login: Command,
@@ -91,7 +91,7 @@ fn headline(url: Option<&str>, rules: u64) -> Headline {
 async fn set_url(visit: Visit) -> Result {
     let stored = optional(read(&visit).await)?;
     let (rules, if_updated_at) = stored.map(|stored| (stored.settings.rules, stored.if_updated_at)).unwrap_or_default();
-    let settings = GitLabFields { url: visit.form.text("url").to_owned(), rules };
+    let settings = GitLabSpec { url: visit.form.text("url").to_owned(), rules };
     match write(&visit, &GitLabChange { settings, if_updated_at }, "The address of GitLab is saved.").await {
         Ok(response) => Ok(response),
         Err(error) => page(&visit, Form::refused(&visit.form, error)?).await,
@@ -138,7 +138,7 @@ async fn delete_rule(visit: Visit) -> Result {
 }
 
 async fn delete(visit: Visit) -> Result {
-    let GitLabFields { url, rules } = read(&visit).await?.settings;
+    let GitLabSpec { url, rules } = read(&visit).await?.settings;
     let question = Question {
         title: "Stop accepting job tokens?".to_owned(),
         consequence: match rules.len() as u64 {

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::{Group, GroupFields, GroupName, Token, v1};
+use roadstead_api::{Group, GroupName, GroupSpec, Token, v1};
 
 use super::frame::{GROUPS, Headline};
 use super::grant::Groups;
@@ -81,7 +81,7 @@ fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
 }
 
 async fn create(visit: Visit) -> Result {
-    let fields = GroupFields { path: visit.form.text("path").to_owned() };
+    let fields = GroupSpec { path: visit.form.text("path").to_owned() };
     match visit.api.call(v1::CREATE_GROUP.fields(&fields)).await {
         Ok(group) => visit.done(
             GROUPS.path,

@@ -5,7 +5,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderFields, IdentityProviderKind, v1};
+use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderKind, IdentityProviderSpec, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::grant::Groups;
@@ -116,7 +116,7 @@ async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
         return PROVIDERS.denied(&visit, SUBJECT);
     }
     let provider = read(&visit, id).await?;
-    let IdentityProviderFields { name, kind, issuer, audience, jwks_url } = &provider.settings;
+    let IdentityProviderSpec { name, kind, issuer, audience, jwks_url } = &provider.settings;
     let values = Fields::default().with("name", name).with("kind", kind).with("issuer", issuer);
     let values = values.with("audience", audience).with("jwks_url", jwks_url.as_deref().unwrap_or_default());
     one(&visit, &provider, &Form::new(values)).await
@@ -142,11 +142,11 @@ async fn one(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result 
 
 async fn send(
     visit: &Visit,
-    endpoint: Endpoint<(), IdentityProviderFields, IdentityProvider>,
+    endpoint: Endpoint<(), IdentityProviderSpec, IdentityProvider>,
 ) -> Result<IdentityProvider> {
     let form = &visit.form;
     let kind = IdentityProviderKind::ALL.iter().find(|kind| kind.name() == form.text("kind"));
-    let fields = IdentityProviderFields {
+    let fields = IdentityProviderSpec {
         name: form.text("name").to_owned(),
         kind: *kind.ok_or_else(|| PageError::field("kind", "is unknown"))?,
         issuer: form.text("issuer").to_owned(),

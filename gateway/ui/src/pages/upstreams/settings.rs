@@ -112,7 +112,7 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSp
             }
             FieldKind::OneOf(names) => json!(names.iter().find(|one| *one == form.text(name))),
             FieldKind::Texts => json!(if name == OWNS { form.words(name) } else { form.lines(name) }),
-            FieldKind::Text | FieldKind::Objects(_) => json!(form.text(name)),
+            FieldKind::Text | FieldKind::TextsByName | FieldKind::Objects(_) => json!(form.text(name)),
         };
         if stored.is_none() || value != field.requested(&reported[name]) {
             changes.insert(name.clone(), value);
