@@ -344,6 +344,17 @@ impl UpstreamPolicy {
         policy
     }
 
+    /// Gives the owned names the meaning that they have at an upstream of these registries.
+    pub(crate) fn with_owned_names_at(mut self, namespaces: &[Namespace]) -> Self {
+        self.owns.iter_mut().for_each(|pattern| pattern.qualify(namespaces));
+        self
+    }
+
+    /// Whether both have the same patterns of owned names, with the same meaning.
+    pub fn owns_the_same(&self, other: &Self) -> bool {
+        self.owns == other.owns
+    }
+
     /// What the rules say about `repository`, as named by clients. No tag stands for digests and for the repository as a whole.
     pub fn decide(&self, repository: &RepositoryName, tag: Option<&Tag>) -> RuleVerdict {
         let repository = PatternInput::new(repository.as_str());

@@ -388,6 +388,13 @@ impl UpstreamSettings {
         UpstreamPolicy::new(&self.rules, &self.owns, &self.namespaces().collect::<Vec<_>>())
     }
 
+    /// The same in the registries of other groups. There, neither the name nor a `stands_for` without approval changes what an owned name
+    /// means: with the name `tools.example`, the pattern `tools.example/**` would own every image.
+    pub fn shared_policy(&self) -> UpstreamPolicy {
+        let stands_for = self.stands_for.clone().filter(|_| self.approved.stands_for);
+        self.policy().with_owned_names_at(&stands_for.into_iter().chain(self.url.namespace()).collect::<Vec<_>>())
+    }
+
     /// The registry and credentials that the upstream is fetched with.
     pub fn source(&self) -> SourceId {
         let credential = self.credentials.as_ref().map(|credentials| credentials.id).unwrap_or_default();

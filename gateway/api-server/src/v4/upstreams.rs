@@ -159,8 +159,9 @@ pub(crate) async fn update_upstream(
     let may_claim_names = call.caller.role == Role::Admin || !is_shared(&configuration, &upstream);
     let settings = |upstream: &Upstream| {
         let settings = changed(call, &fields, upstream)?;
-        // The admin has shared it for these names. With others, it could take over the images of other groups.
-        if !may_claim_names && settings.owns != upstream.settings.owns {
+        // The admin has shared it for these names. With others, it could take over the images of other groups. Another address can
+        // change what the same patterns mean.
+        if !may_claim_names && !settings.shared_policy().owns_the_same(&upstream.settings.shared_policy()) {
             return Err(ApiError::field(
                 "owns",
                 "can only be changed by an admin, because other groups use this upstream",

@@ -206,7 +206,13 @@ impl Snapshot {
             {
                 let of_other_group = || {
                     let upstream = view.upstream.used_by(registry.group);
-                    Arc::new(UpstreamView { other_group: Some(registry.group), upstream, ..UpstreamView::clone(view) })
+                    let policy = Arc::new(view.upstream.settings.shared_policy());
+                    Arc::new(UpstreamView {
+                        other_group: Some(registry.group),
+                        upstream,
+                        policy,
+                        ..UpstreamView::clone(view)
+                    })
                 };
                 linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_other_group() });
             }

@@ -148,6 +148,26 @@ async fn only_an_admin_changes_what_a_shared_upstream_owns() {
 }
 
 #[tokio::test]
+async fn no_other_setting_widens_what_a_shared_upstream_owns() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/upstreams/1";
+    office.maintainer().patch(path, json!({ "owns": ["tools.example/**", "python"], "name": "tools.example" })).await;
+    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    assert_eq!(office.maintainer().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
+    for (registry, is_asked) in [(2, false), (1, true)] {
+        office.admin().get(&format!("/v2/virtual_registries/container/{registry}/library/python/manifests/3")).await;
+        assert_eq!(
+            office.world.upstream().counters().manifest_requests("library/python", "3") > 0,
+            is_asked,
+            "registry {registry}"
+        );
+    }
+    assert_eq!(office.admin().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
+    let refused = office.maintainer().patch(path, json!({ "stands_for": "" })).await;
+    refused.refused("owns", "can only be changed by an admin, because other groups use this upstream");
+}
+
+#[tokio::test]
 async fn a_shared_upstream_is_hardened_for_other_groups_only_if_an_admin_has_marked_it() {
     let office = ManagementWorld::open().await;
     office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;

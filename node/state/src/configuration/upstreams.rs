@@ -118,7 +118,10 @@ pub(crate) fn update(
     };
     size_limit::check(context, Some(before.group), Some(&before), &upstream)?;
     // The rules and owned names also determine which upstreams are asked for a name.
-    if source_changed || before.settings.policy() != settings.policy() {
+    if source_changed
+        || before.settings.policy() != settings.policy()
+        || before.settings.shared_policy() != settings.shared_policy()
+    {
         invalidate_routes(context, id)?;
     }
     store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?;
