@@ -1,4 +1,4 @@
-//! Measures a group of three over loopback with mutual TLS: the time without writes after the loss of its leader, and
+//! Measures a group of three in one process with mutual TLS: the time without writes after the loss of its leader, and
 //! the write rate.
 //!
 //! `cargo bench -p roadstead-node --bench failover [-- KILLS]`

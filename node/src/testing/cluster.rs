@@ -30,6 +30,11 @@ use crate::{Compaction, Components, Config, Formation, Node, Timing};
 /// How long a test waits for an event before it fails.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The pause between two checks of a condition. A loop without one would keep a paused clock from advancing.
+pub async fn next_poll() {
+    tokio::time::sleep(Duration::from_millis(5)).await;
+}
+
 /// Raft timing for members that share a busy machine: a member that is not scheduled for a second does not count as
 /// failed.
 pub fn timing() -> Timing {
@@ -157,7 +162,7 @@ impl Cluster {
             {
                 return leader;
             }
-            tokio::task::yield_now().await;
+            next_poll().await;
         }
     }
 

@@ -4,4 +4,5 @@ pub mod cluster;
 pub mod conformance;
 pub mod fill;
 pub mod full_disk;
+pub mod pipes;
 pub mod power;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_node::testing::cluster::{Cluster, TEST_TIMEOUT};
+use roadstead_node::testing::cluster::{Cluster, TEST_TIMEOUT, next_poll};
 use roadstead_node::{Compaction, Role};
 use roadstead_proto::cache::lease::{GatewayId, SESSION_TTL};
 use roadstead_proto::clock::{ManualClock, SystemClock};
@@ -33,19 +33,7 @@ async fn three(root: &TempDir) -> (Cluster, u64) {
     (cluster, leader)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_write_reaches_every_member() {
-    let root = root();
-    let (cluster, leader) = three(&root).await;
-    put_tokens(&cluster.node(leader).meta(), 0..10).await;
-    let (revision, expected) = tokens(&cluster.node(leader).meta(), Consistency::Linearizable).await;
-    for id in 1..=3 {
-        cluster.applied(id, revision.0).await;
-        assert_eq!(tokens(&cluster.node(id).meta(), Consistency::Local).await.1, expected, "member {id}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_names_the_leader() {
     let root = root();
     let (cluster, leader) = three(&root).await;
@@ -56,43 +44,7 @@ async fn a_follower_names_the_leader() {
     assert_eq!(follower.close_session(roadstead_proto::cache::lease::SessionId(1)).await, Err(expected));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_group_continues_without_a_crashed_leader_which_catches_up_later() {
-    let root = root();
-    let (mut cluster, first) = three(&root).await;
-    put_tokens(&cluster.node(first).meta(), 0..10).await;
-    cluster.crash(first).await;
-    let second = cluster.leader_of(&others(first)).await;
-    let meta = cluster.node(second).meta();
-    assert_eq!(tokens(&meta, Consistency::Linearizable).await.1, names(0..10));
-    put_tokens(&meta, 10..20).await;
-    let (revision, _) = tokens(&meta, Consistency::Linearizable).await;
-    cluster.start_member(first).await;
-    cluster.applied(first, revision.0).await;
-    assert_eq!(tokens(&cluster.node(first).meta(), Consistency::Local).await.1, names(0..20));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_isolated_leader_acknowledges_no_write_and_discards_its_entries() {
-    let root = root();
-    let (cluster, first) = three(&root).await;
-    cluster.isolate(first);
-    put_token(&cluster.node(first).meta(), "lost").await.expect_err("there is no quorum");
-    let second = cluster.leader_of(&others(first)).await;
-    put_token(&cluster.node(second).meta(), "kept").await.expect("two of three are a quorum");
-    let stale = cluster.node(first).meta();
-    assert!(stale.configuration(Consistency::Linearizable).await.is_err(), "no quorum confirms it");
-    assert!(stale.configuration(Consistency::Local).await.is_ok(), "local reads still work");
-    let (revision, _) = tokens(&cluster.node(second).meta(), Consistency::Linearizable).await;
-    cluster.heal();
-    cluster.applied(first, revision.0).await;
-    for id in 1..=3 {
-        cluster.applied(id, revision.0).await;
-        assert_eq!(tokens(&cluster.node(id).meta(), Consistency::Local).await.1, ["kept"], "member {id}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_a_quorum_refuses_writes_and_does_not_append_them() {
     let root = root();
     let (cluster, first) = three(&root).await;
@@ -113,7 +65,7 @@ async fn a_leader_without_a_quorum_refuses_writes_and_does_not_append_them() {
     assert_eq!(cluster.node(first).status().last_log, log);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_the_current_leader_accepts_keep_alives() {
     let root = root();
     let (cluster, first) = three(&root).await;
@@ -131,7 +83,7 @@ async fn only_the_current_leader_accepts_keep_alives() {
     assert!(cluster.node(second).meta().keep_alive(session, &Report::default()).await.is_ok());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_ends_no_session_for_keep_alives_missed_without_a_quorum() {
     let root = root();
     let clock = Arc::new(ManualClock::at(Timestamp(1_000_000)));
@@ -172,19 +124,19 @@ async fn a_leader_ends_no_session_for_keep_alives_missed_without_a_quorum() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_leadership_is_transferred_on_request() {
     let root = root();
     let (cluster, first) = three(&root).await;
     let next = others(first)[0];
     cluster.transfer(first, next).await;
     while cluster.leader_of(&[1, 2, 3]).await != next {
-        tokio::task::yield_now().await;
+        next_poll().await;
     }
     put_token(&cluster.node(next).meta(), "x").await.expect("it leads");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_lacks_purged_entries_catches_up_by_a_snapshot() {
     let root = root();
     let compaction = Compaction::every(50, 5);
@@ -215,7 +167,7 @@ async fn a_member_that_lacks_purged_entries_catches_up_by_a_snapshot() {
     assert_eq!(tokens(&cluster.node(isolated).meta(), Consistency::Local).await.1, expected);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_interrupted_snapshot_installation_is_completed_at_the_next_start() {
     let root = root();
     let compaction = Compaction::every(50, 5);
@@ -240,22 +192,7 @@ async fn an_interrupted_snapshot_installation_is_completed_at_the_next_start() {
     assert_eq!(tokens(&cluster.node(isolated).meta(), Consistency::Local).await.1, expected);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_acknowledged_write_is_lost_when_every_member_crashes() {
-    let root = root();
-    let (mut cluster, leader) = three(&root).await;
-    put_tokens(&cluster.node(leader).meta(), 0..30).await;
-    for id in 1..=3 {
-        cluster.crash(id).await;
-    }
-    for id in 1..=3 {
-        cluster.start_member(id).await;
-    }
-    let leader = cluster.leader_of(&[1, 2, 3]).await;
-    assert_eq!(tokens(&cluster.node(leader).meta(), Consistency::Linearizable).await.1, names(0..30));
-}
-
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_without_a_quorum_serves_local_reads_only() {
     let root = root();
     let (mut cluster, leader) = three(&root).await;
@@ -272,7 +209,7 @@ async fn a_member_without_a_quorum_serves_local_reads_only() {
     assert!(put_token(&meta, "x").await.is_err());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_group_of_one_grows() {
     let root = root();
     let mut cluster = Cluster::start(root.path(), 1).await;

@@ -1,4 +1,6 @@
 //! The disk of a member is full: writes stop, reads go on, and the member recovers without a restart.
+//!
+//! The clock is real: a write waits for space on a thread, which keeps a paused clock from advancing.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_node::testing::cluster::TEST_TIMEOUT;
+use roadstead_node::testing::cluster::{TEST_TIMEOUT, next_poll};
 use roadstead_node::{Role, Timing};
 use roadstead_proto::clock::ManualClock;
-use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::pb::admin::v1 as pb;
 
@@ -25,13 +25,13 @@ async fn three() -> (Net, u64) {
 async fn wait_for_tokens(net: &Net, id: u64, expected: &[String]) {
     let wait = async {
         while tokens(&net.meta(id), Consistency::Local).await.1 != expected {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            next_poll().await;
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, wait).await.expect("the member catches up");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_reaches_every_member() {
     let (net, leader) = three().await;
     put_tokens(&net.meta(leader), 0..10).await;
@@ -41,7 +41,7 @@ async fn a_write_reaches_every_member() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_leader_reports_a_member_whose_clock_differs() {
     const NOW: Timestamp = Timestamp(1_000_000);
     let mut net = Net::new();
@@ -58,13 +58,14 @@ async fn the_leader_reports_a_member_whose_clock_differs() {
             if let Some(clock) = status.fleet.and_then(|mut fleet| fleet.wrong_clocks.pop()) {
                 return (clock.owner, clock.compared_with);
             }
+            next_poll().await;
         }
     };
     let reported = tokio::time::timeout(TEST_TIMEOUT, reported).await.expect("the next heartbeat tells the time");
     assert_eq!(reported, (format!("node {member}"), format!("node {leader}")));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_status_shows_every_member_and_why_one_is_unreachable() {
     let (mut net, leader) = three().await;
     let follower = others(leader)[0];
@@ -86,18 +87,19 @@ async fn the_status_shows_every_member_and_why_one_is_unreachable() {
     assert_eq!(status.nodes.len(), 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_group_continues_without_a_crashed_leader_which_catches_up_later() {
     let (mut net, first) = three().await;
     put_tokens(&net.meta(first), 0..10).await;
     net.crash(first).await;
     let second = net.leader(&others(first)).await;
+    assert_eq!(tokens(&net.meta(second), Consistency::Linearizable).await.1, names(0..10));
     put_tokens(&net.meta(second), 10..20).await;
     net.start(first).await;
     wait_for_tokens(&net, first, &names(0..20)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_isolated_leader_acknowledges_no_write_and_discards_its_entries() {
     let (net, first) = three().await;
     net.isolate(first);
@@ -105,13 +107,15 @@ async fn an_isolated_leader_acknowledges_no_write_and_discards_its_entries() {
     assert!(matches!(lost, Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. })), "{lost:?}");
     let second = net.leader(&others(first)).await;
     put_token(&net.meta(second), "kept").await.expect("two of three are a quorum");
+    assert!(net.meta(first).configuration(Consistency::Linearizable).await.is_err(), "no quorum confirms it");
+    assert!(net.meta(first).configuration(Consistency::Local).await.is_ok(), "local reads still work");
     net.heal();
     for id in 1..=3 {
         wait_for_tokens(&net, id, &["kept".to_owned()]).await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_slow_member_counts_for_the_quorum() {
     let mut net = Net::new();
     net.timing = Timing::default();
@@ -125,7 +129,7 @@ async fn a_slow_member_counts_for_the_quorum() {
     net.leader(&[leader, slow]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_is_too_slow_for_the_quorum_is_reported() {
     let (net, leader) = three().await;
     let slow = others(leader)[0];
@@ -136,7 +140,7 @@ async fn a_member_that_is_too_slow_for_the_quorum_is_reported() {
     assert!(status.nodes[0].error.contains("a majority of voters within 900 ms"), "{status:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stopping_leader_transfers_the_leadership_without_an_election_timeout() {
     let (mut net, first) = three().await;
     // So long that the test fails before a regular election could start.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_node::testing::cluster::TEST_TIMEOUT;
+use roadstead_node::testing::cluster::next_poll;
 use roadstead_proto::cache::lease::{GatewayId, SESSION_TTL, SessionId};
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::RegionId;
@@ -33,7 +33,7 @@ async fn end_expired(world: &World) -> Vec<SessionId> {
     world.meta().end_expired_sessions().await.expect("a step of the job")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_session_without_keep_alives_ends() {
     let (world, clock) = world().await;
     let silent = open(&world, "silent").await;
@@ -48,7 +48,7 @@ async fn a_session_without_keep_alives_ends() {
     assert!(world.meta().keep_alive(active, &Report::default()).await.is_ok());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_session_ends_in_time_although_the_clock_is_set_back() {
     let (world, clock) = world().await;
     let silent = open(&world, "silent").await;
@@ -60,7 +60,7 @@ async fn a_session_ends_in_time_although_the_clock_is_set_back() {
     assert_eq!(end_expired(&world).await, [silent]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_waits_a_full_session_timeout() {
     let (mut world, clock) = world().await;
     let session = open(&world, "gateway").await;
@@ -74,7 +74,7 @@ async fn a_new_leader_waits_a_full_session_timeout() {
     assert_eq!(end_expired(&world).await, [session]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_closed_session_ends_at_once() {
     let (world, _) = world().await;
     let session = open(&world, "gateway").await;
@@ -82,23 +82,16 @@ async fn a_closed_session_ends_at_once() {
     assert_eq!(world.meta().keep_alive(session, &Report::default()).await, Err(MetaError::Refused(Refusal::NoSession)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_background_job_ends_expired_sessions() {
     let clock = Arc::new(ManualClock::at(Timestamp(1_000_000)));
     let often = |config: &mut roadstead_node::Config| config.timing.session_check = Duration::from_millis(1);
     let world = World::start_with(often, Arc::<ManualClock>::clone(&clock)).await;
     let session = open(&world, "gateway").await;
-    let ended = async {
-        let mut pause = Duration::from_millis(20);
-        while world.meta().keep_alive(session, &Report::default()).await.is_ok() {
-            // Less than the session timeout per step. Otherwise the leader assumes that it was suspended itself.
-            for _ in 0..4 {
-                clock.advance(SECOND);
-                tokio::time::sleep(pause).await;
-            }
-            // On a busy machine the job may not have run in each pause.
-            pause *= 2;
-        }
-    };
-    tokio::time::timeout(TEST_TIMEOUT, ended).await.expect("the session ends");
+    // Less than the session timeout per step. Otherwise the leader assumes that it was suspended itself.
+    for _ in 0..4 {
+        clock.advance(SECOND);
+        next_poll().await;
+    }
+    assert_eq!(world.meta().keep_alive(session, &Report::default()).await, Err(MetaError::Refused(Refusal::NoSession)));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_node::testing::cluster::TEST_TIMEOUT;
+use roadstead_node::testing::cluster::{TEST_TIMEOUT, next_poll};
 use roadstead_node::{Compaction, Formation, Role};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_rpc::pb::admin::v1 as pb;
@@ -14,13 +14,13 @@ use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
 async fn wait_for_tokens(net: &Net, id: u64, expected: &[String]) {
     let wait = async {
         while tokens(&net.meta(id), Consistency::Local).await.1 != expected {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            next_poll().await;
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, wait).await.expect("the member catches up");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_waiting_node_founds_a_group_only_once() {
     let mut net = Net::new();
     net.start(1).await;
@@ -40,7 +40,7 @@ async fn a_waiting_node_founds_a_group_only_once() {
     assert_eq!(net.node(1).cluster(), Some(cluster.as_str()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn any_member_forwards_a_change_to_the_leader() {
     let mut net = Net::group(3).await;
     let follower = others(net.leader(&[1, 2, 3]).await)[0];
@@ -53,7 +53,7 @@ async fn any_member_forwards_a_change_to_the_leader() {
     net.add(follower, 4, true).await.expect("a repeated call succeeds");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_learner_replicates_everything_and_has_no_vote() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
@@ -68,7 +68,7 @@ async fn a_learner_replicates_everything_and_has_no_vote() {
     assert!(put_token(&net.meta(leader), "x").await.is_err(), "a learner does not count for the quorum");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_dead_member_is_replaced_by_one_with_a_new_number() {
     let mut net = Net::group(3).await;
     let first = net.leader(&[1, 2, 3]).await;
@@ -88,7 +88,7 @@ async fn a_dead_member_is_replaced_by_one_with_a_new_number() {
     put_token(&net.meta(leader), "x").await.expect("they are a quorum");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_transfers_the_leadership_before_it_is_removed() {
     let net = Net::group(3).await;
     let first = net.leader(&[1, 2, 3]).await;
@@ -107,7 +107,7 @@ async fn transfer(net: &Net, by: u64, to: u64) -> Result<u64, tonic::Status> {
     response.map(|response| response.into_inner().leader)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_leadership_is_transferred_to_a_member_that_has_just_restarted() {
     let mut net = Net::group(3).await;
     bootstrap(&net.meta(net.leader(&[1, 2, 3]).await)).await;
@@ -123,7 +123,7 @@ async fn the_leadership_is_transferred_to_a_member_that_has_just_restarted() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_leader_stays_if_the_requested_successor_is_unreachable() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
@@ -138,7 +138,7 @@ async fn the_leader_stays_if_the_requested_successor_is_unreachable() {
     assert!(refused.message().contains(&format!("node {stopped} was not found at")), "{refused}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_was_removed_while_stopped_detects_this_at_its_next_start() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
@@ -152,7 +152,7 @@ async fn a_member_that_was_removed_while_stopped_detects_this_at_its_next_start(
     assert!(status.nodes[0].error.contains("removed"), "{status:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_last_voter_cannot_be_removed() {
     let mut net = Net::group(1).await;
     let refused = net.remove(1, 1).await.expect_err("it is the last voter");
@@ -167,7 +167,7 @@ async fn the_last_voter_cannot_be_removed() {
     assert_eq!(net.remove(1, 2).await.expect_err("it was removed").code(), Code::NotFound);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_be_added_is_refused_with_the_reason() {
     let mut net = Net::group(1).await;
     net.start_as(7, Formation::Alone).await;
@@ -197,7 +197,7 @@ async fn a_node_that_cannot_be_added_is_refused_with_the_reason() {
     assert_eq!(net.node(2).cluster(), None, "it is still in no group");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_a_quorum_adds_no_node() {
     let mut net = Net::new();
     net.timing.change_timeout = Duration::from_secs(10);
@@ -211,7 +211,7 @@ async fn a_leader_without_a_quorum_adds_no_node() {
     assert_eq!(net.node(4).cluster(), None, "it is still in no group");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_lost_its_directory_cannot_rejoin_without_its_removal() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
@@ -227,7 +227,7 @@ async fn a_member_that_lost_its_directory_cannot_rejoin_without_its_removal() {
     assert!(put_token(&net.meta(leader), "x").await.is_err(), "the wiped member does not count for the quorum");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_number_of_a_removed_member_can_be_reused_with_an_empty_directory_only() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
@@ -252,7 +252,7 @@ async fn the_number_of_a_removed_member_can_be_reused_with_an_empty_directory_on
     put_token(&net.meta(leader), "x").await.expect("they are a quorum");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_member_with_the_number_of_the_founder_does_not_elect_itself_while_it_catches_up() {
     let mut net = Net::new();
     net.form(1).await;
@@ -286,7 +286,7 @@ async fn a_new_member_with_the_number_of_the_founder_does_not_elect_itself_while
     assert!(leads.is_err(), "it has elected itself");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_single_member_that_gets_a_reachable_address_can_grow_to_three() {
     let mut net = Net::new();
     net.start_as(1, Formation::Alone).await;
@@ -303,6 +303,7 @@ async fn a_single_member_that_gets_a_reachable_address_can_grow_to_three() {
         // The member may still be recording its new address, which is a membership change too.
         while let Err(status) = net.add(1, id, true).await {
             assert_eq!(status.code(), Code::Aborted, "{status:?}");
+            next_poll().await;
         }
     }
     wait_for_tokens(&net, 3, &names(0..5)).await;
@@ -313,7 +314,7 @@ async fn a_single_member_that_gets_a_reachable_address_can_grow_to_three() {
     net.leader(&[1, 2, 3]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_member_catches_up_by_a_snapshot() {
     let mut net = Net::new();
     net.compaction = Compaction::every(50, 5);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_node::testing::cluster::TEST_TIMEOUT;
+use roadstead_node::testing::cluster::{TEST_TIMEOUT, next_poll};
 
 use crate::net::{Net, others};
 use crate::world::{bootstrap, put_token};
@@ -27,13 +27,13 @@ async fn three_of(mut net: Net) -> (Net, [u64; 3]) {
 async fn until_known(net: &Net, by: u64, id: u64) {
     let wait = async {
         while net.addresses(by).await[&id] != net.address(id) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            next_poll().await;
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, wait).await.expect("its new address is known");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_new_address_of_a_member_is_recorded() {
     let (mut net, [leader, moved, other]) = three().await;
     net.stop(moved).await;
@@ -44,7 +44,7 @@ async fn the_new_address_of_a_member_is_recorded() {
     put_token(&net.meta(leader), "x").await.expect("two of three are a quorum");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_address_at_which_the_member_is_not_reached_is_not_recorded() {
     let mut net = Net::new();
     // The member itself does not announce its address in the meantime.
@@ -66,7 +66,7 @@ async fn an_address_at_which_the_member_is_not_reached_is_not_recorded() {
     assert_eq!(net.addresses(leader).await[&member], own_address);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_of_another_group_with_the_same_number_is_not_the_member() {
     let (net, [leader, member, _]) = three().await;
     let mut foreign = Net::beside(&net);
@@ -76,7 +76,7 @@ async fn a_node_of_another_group_with_the_same_number_is_not_the_member() {
     assert_eq!(net.addresses(leader).await[&member], net.address(member));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_announces_a_wrong_address_keeps_its_recorded_one() {
     let (mut net, [leader, member, other]) = three().await;
     net.stop(member).await;
@@ -96,7 +96,7 @@ async fn a_leader_and_a_learner() -> Net {
     net
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_new_address_of_a_leader_is_recorded() {
     let mut net = a_leader_and_a_learner().await;
     net.stop(1).await;
@@ -105,7 +105,7 @@ async fn the_new_address_of_a_leader_is_recorded() {
     until_known(&net, 2, 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_records_no_address_that_the_others_cannot_reach() {
     let mut net = a_leader_and_a_learner().await;
     let before = net.address(1);

@@ -1,15 +1,16 @@
-//! Members in one process that use gRPC over loopback with mutual TLS. Tests can cut the connections between them.
+//! Members in one process that use gRPC over pipes with mutual TLS. Tests can cut the connections between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use roadstead_node::testing::cluster::{TEST_TIMEOUT, timing};
+use roadstead_node::testing::cluster::{TEST_TIMEOUT, next_poll, timing};
+use roadstead_node::testing::pipes::Pipes;
 use roadstead_node::testing::power::Power;
 use roadstead_node::{Compaction, Components, Config, Formation, LocalMeta, Node, Timing};
 use roadstead_proto::clock::{Clock, SystemClock};
@@ -24,7 +25,6 @@ use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
 use roadstead_rpc::{Connect, Connection, Dialer, Identity, ProcessRole};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
-use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -40,8 +40,7 @@ pub(crate) struct Net {
     admin: Dialer,
     links: Arc<Links>,
     addresses: BTreeMap<u64, String>,
-    /// Sockets that are bound but do not listen. They reserve the ports of stopped members.
-    ports: BTreeMap<u64, TcpSocket>,
+    pipes: Arc<Pipes>,
     /// The addresses that members announce, if they differ from the real ones.
     announced: BTreeMap<u64, String>,
     members: BTreeMap<u64, Member>,
@@ -60,15 +59,19 @@ pub(crate) struct Member {
 
 impl Net {
     pub(crate) fn new() -> Self {
+        Self::over(Arc::default())
+    }
+
+    fn over(pipes: Arc<Pipes>) -> Self {
         let authority = Authority::new();
         Self {
             root: TempDir::new().expect("a temporary directory"),
             node_identity: authority.identity(ProcessRole::Node),
-            admin: Dialer::new(Some(authority.identity(ProcessRole::Admin))),
+            admin: Dialer::new(Some(authority.identity(ProcessRole::Admin))).with_connect(Arc::clone(&pipes) as _),
             authority,
             links: Arc::default(),
             addresses: BTreeMap::new(),
-            ports: BTreeMap::new(),
+            pipes,
             announced: BTreeMap::new(),
             members: BTreeMap::new(),
             timing: Timing { session_check: Duration::from_secs(3600), ..timing() },
@@ -79,7 +82,7 @@ impl Net {
 
     /// Members with the same authority as those of `other`, but in another group.
     pub(crate) fn beside(other: &Self) -> Self {
-        Self { node_identity: other.node_identity.clone(), ..Self::new() }
+        Self { node_identity: other.node_identity.clone(), ..Self::over(Arc::clone(&other.pipes)) }
     }
 
     /// A group of `size` voters.
@@ -105,12 +108,8 @@ impl Net {
     }
 
     pub(crate) async fn start_as(&mut self, id: u64, formation: Formation) {
-        let socket = self.ports.remove(&id).unwrap_or_else(|| bind(([127, 0, 0, 1], 0).into()));
-        let address = socket.local_addr().expect("bound");
-        self.ports.insert(id, bind(address));
-        let listener = socket.listen(1024).expect("a port");
-        let address = address.to_string();
-        self.addresses.insert(id, address.clone());
+        let address = self.addresses.entry(id).or_insert_with(unused_address).clone();
+        let incoming = self.pipes.listen(&address);
         self.links.state().by_address.insert(address.clone(), id);
         let power = Power::on(id);
         let config = Config {
@@ -121,7 +120,7 @@ impl Net {
             timing: self.timing.clone(),
             compaction: self.compaction.clone(),
         };
-        let link = Arc::new(Link { from: id, links: Arc::clone(&self.links) });
+        let link = Arc::new(Link { from: id, links: Arc::clone(&self.links), pipes: Arc::clone(&self.pipes) });
         let components = Components {
             file_access: Arc::new(power.clone()),
             dialer: Dialer::new(Some(self.node_identity.clone())).with_connect(link),
@@ -134,7 +133,7 @@ impl Net {
             let node = Arc::clone(&node);
             let stop = stop.clone();
             async move {
-                roadstead_node::grpc::serve(node, listener, Some(identity), stop).await.expect("it serves");
+                roadstead_node::grpc::serve_through(node, incoming, Some(identity), stop).await.expect("it serves");
             }
         });
         self.members.insert(id, Member { node, power, stop, server });
@@ -155,7 +154,6 @@ impl Net {
     /// Gives the member another address at its next start.
     pub(crate) fn forget_address(&mut self, id: u64) {
         self.addresses.remove(&id);
-        self.ports.remove(&id);
     }
 
     /// Sets the address that the member announces from its next start on.
@@ -176,7 +174,7 @@ impl Net {
 
     /// Opens a watch at a member, as a gateway does.
     pub(crate) async fn watch(&self, id: u64) -> Result<(), tonic::Status> {
-        let dialer = Dialer::new(Some(self.authority.identity(ProcessRole::Gateway)));
+        let dialer = self.dialer(self.authority.identity(ProcessRole::Gateway));
         let channel = dialer.channel(&self.address(id), ProcessRole::Node).expect("a channel");
         let after = self.node(id).status().applied.unwrap_or(0);
         MetaClient::new(channel).watch(WatchRequest { after }).await.map(drop)
@@ -184,7 +182,7 @@ impl Net {
 
     /// Announces `address` to a member on behalf of another one.
     pub(crate) async fn greet(&self, by: u64, to: u64, address: &str) -> raft::GreetResponse {
-        let dialer = Dialer::new(Some(self.node_identity.clone()));
+        let dialer = self.dialer(self.node_identity.clone());
         let channel = dialer.channel(&self.address(to), ProcessRole::Node).expect("a channel");
         let cluster = self.node(to).cluster().expect("it is in a group").to_owned();
         let envelope = Some(raft::Envelope { cluster, from: by, to });
@@ -207,6 +205,11 @@ impl Net {
 
     pub(crate) fn running(&self) -> Vec<u64> {
         self.members.keys().copied().collect()
+    }
+
+    /// Connects to the members with this identity.
+    pub(crate) fn dialer(&self, identity: Identity) -> Dialer {
+        Dialer::new(Some(identity)).with_connect(Arc::clone(&self.pipes) as _)
     }
 
     /// An administration client of a member.
@@ -234,7 +237,7 @@ impl Net {
                 {
                     return leader;
                 }
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                next_poll().await;
             }
         };
         tokio::time::timeout(TEST_TIMEOUT, leader).await.expect("a leader is elected")
@@ -244,7 +247,7 @@ impl Net {
     pub(crate) async fn until(&self, condition: &str, holds: impl Fn() -> bool) {
         let wait = async {
             while !holds() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                next_poll().await;
             }
         };
         tokio::time::timeout(TEST_TIMEOUT, wait)
@@ -299,12 +302,9 @@ impl Net {
     }
 }
 
-/// Several sockets can bind one port as long as none of them listens.
-fn bind(address: SocketAddr) -> TcpSocket {
-    let socket = TcpSocket::new_v4().expect("a socket");
-    socket.set_reuseaddr(true).expect("a socket option");
-    socket.bind(address).expect("a port");
-    socket
+fn unused_address() -> String {
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(7000);
+    format!("127.0.0.1:{}", NEXT_PORT.fetch_add(1, Ordering::Relaxed))
 }
 
 pub(crate) fn others(of: u64) -> Vec<u64> {
@@ -343,6 +343,7 @@ impl Links {
 
 struct Link {
     from: u64,
+    pipes: Arc<Pipes>,
     links: Arc<Links>,
 }
 
@@ -363,8 +364,7 @@ impl Connect for Link {
             state.open.push((self.from, to, token.clone()));
             state.delays.get(&to).copied()
         };
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+        let stream = self.pipes.connect(address).await?;
         let cut = Box::pin(token.cancelled_owned());
         Ok(match delay {
             None => Box::new(Cuttable { stream, cut }),
@@ -374,9 +374,9 @@ impl Connect for Link {
 }
 
 /// A connection on which responses are delayed.
-fn delayed(stream: TcpStream, delay: Duration) -> DuplexStream {
+fn delayed(stream: Box<dyn Connection>, delay: Duration) -> DuplexStream {
     let (near, far) = tokio::io::duplex(64 << 10);
-    let (mut responses, mut requests) = stream.into_split();
+    let (mut responses, mut requests) = tokio::io::split(stream);
     let (mut sent, mut received) = tokio::io::split(far);
     let (pieces, mut delayed) = mpsc::unbounded_channel();
     tokio::spawn(async move { tokio::io::copy(&mut sent, &mut requests).await });

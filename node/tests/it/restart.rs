@@ -6,7 +6,7 @@ use roadstead_proto::metadata::{MetaError, MetaStore};
 
 use crate::world::{World, names, put_tokens, tokens};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_member_keeps_its_state_and_leads_again() {
     let mut world = World::start().await;
     put_tokens(&world.meta(), 0..20).await;
@@ -23,7 +23,7 @@ async fn a_restarted_member_keeps_its_state_and_leads_again() {
     assert_eq!(tokens(&world.meta(), Consistency::Local).await.1, names(0..25));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_graceful_stop_leaves_no_entry_to_apply_again() {
     let mut world = World::start().await;
     put_tokens(&world.meta(), 0..5).await;
@@ -39,7 +39,7 @@ async fn a_graceful_stop_leaves_no_entry_to_apply_again() {
     assert!(world.node().status().unsynced <= 1, "at most the entry of the election");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_whose_disk_fails_stops_with_the_reason() {
     let world = World::start().await;
     world.power.cut();

@@ -33,7 +33,7 @@ async fn export(net: &Net) -> PathBuf {
     file
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_group_is_restored_from_a_snapshot_of_another_and_grows() {
     let net = Net::group(1).await;
     bootstrap(&net.meta(1)).await;
@@ -65,7 +65,7 @@ async fn a_group_is_restored_from_a_snapshot_of_another_and_grows() {
     assert_eq!(tokens(&new.meta(5), Consistency::Local).await.1, expected);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_used_directory_and_an_incomplete_snapshot_are_refused() {
     let net = Net::group(1).await;
     bootstrap(&net.meta(1)).await;
@@ -101,7 +101,7 @@ async fn new_token(net: &Net) -> (TokenId, Revision) {
     (configuration.tokens.last().expect("a token").id, configuration.revision)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn no_id_and_no_revision_is_assigned_again_after_one_restore_or_two() {
     let net = Net::group(1).await;
     bootstrap(&net.meta(1)).await;
@@ -116,7 +116,7 @@ async fn no_id_and_no_revision_is_assigned_again_after_one_restore_or_two() {
     assert!(without_clock.0 > lost.0 && without_clock.1 > lost.1, "{without_clock:?} after {lost:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_sessions_and_leases_of_a_snapshot_are_not_restored() {
     let net = Net::group(1).await;
     bootstrap(&net.meta(1)).await;

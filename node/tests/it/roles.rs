@@ -4,11 +4,11 @@ use roadstead_node::testing::cluster::TEST_TIMEOUT;
 use roadstead_proto::pb::meta::v1 as meta;
 use roadstead_proto::pb::meta::v1::leases_client::LeasesClient;
 use roadstead_proto::pb::meta::v1::meta_client::MetaClient;
+use roadstead_rpc::ProcessRole;
 use roadstead_rpc::pb::admin::v1 as admin;
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use roadstead_rpc::pb::raft::v1 as pb;
 use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
-use roadstead_rpc::{Dialer, ProcessRole};
 use tonic::Code;
 
 use crate::certificates::Authority;
@@ -23,7 +23,7 @@ fn vote(envelope: pb::Envelope) -> pb::VoteRequest {
     pb::VoteRequest { envelope: Some(envelope), vote: Some(vote), last_log: None, transfer: true }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_role_may_call_only_the_services_that_it_needs() {
     let net = Net::group(1).await;
     let cluster = net.node(1).cluster().expect("a name").to_owned();
@@ -32,7 +32,7 @@ async fn each_role_may_call_only_the_services_that_it_needs() {
         (ProcessRole::Admin, false, true, false),
         (ProcessRole::Gateway, false, false, true),
     ] {
-        let dialer = Dialer::new(Some(net.authority.identity(role)));
+        let dialer = net.dialer(net.authority.identity(role));
         let channel = dialer.channel(&net.address(1), ProcessRole::Node).expect("a channel");
         let greeting = pb::GreetRequest { envelope: Some(envelope(&cluster, 1)), address: String::new() };
         let greeting = RaftClient::new(channel.clone()).greet(greeting).await;
@@ -49,21 +49,21 @@ async fn each_role_may_call_only_the_services_that_it_needs() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_certificate_of_another_authority_is_rejected() {
     let net = Net::group(1).await;
-    let foreign = Dialer::new(Some(Authority::new().identity(ProcessRole::Node)));
+    let foreign = net.dialer(Authority::new().identity(ProcessRole::Node));
     let channel = foreign.channel(&net.address(1), ProcessRole::Node).expect("a channel");
     let status = AdminClient::new(channel).status(admin::StatusRequest { local: true }).await;
     assert_eq!(status.expect_err("it is refused").code(), Code::Unavailable);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn messages_of_another_group_or_for_another_member_are_rejected() {
     let net = Net::group(1).await;
     let cluster = net.node(1).cluster().expect("a name").to_owned();
     let term = net.node(1).status().term;
-    let dialer = Dialer::new(Some(net.authority.identity(ProcessRole::Node)));
+    let dialer = net.dialer(net.authority.identity(ProcessRole::Node));
     let mut raft = RaftClient::new(dialer.channel(&net.address(1), ProcessRole::Node).expect("a channel"));
     let foreign = raft.vote(vote(envelope("another", 1))).await.expect_err("another group");
     assert!(foreign.message().contains("not to cluster another"), "{foreign}");
@@ -76,11 +76,11 @@ async fn messages_of_another_group_or_for_another_member_are_rejected() {
     raft.vote(vote(envelope(&cluster, 1))).await.expect("a message for this member is accepted");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_stops_at_an_entry_of_a_newer_version() {
     let net = Net::group(1).await;
     let cluster = net.node(1).cluster().expect("a name").to_owned();
-    let dialer = Dialer::new(Some(net.authority.identity(ProcessRole::Node)));
+    let dialer = net.dialer(net.authority.identity(ProcessRole::Node));
     let mut raft = RaftClient::new(dialer.channel(&net.address(1), ProcessRole::Node).expect("a channel"));
     // A proposal with only a time and a command with the unknown number 99.
     let proposal = vec![0x08, 0x01, 0x9a, 0x06, 0x00];

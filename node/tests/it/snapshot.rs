@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_node::testing::cluster::TEST_TIMEOUT;
+use roadstead_node::testing::cluster::{TEST_TIMEOUT, next_poll};
 use roadstead_node::{Compaction, Config, Status};
 use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
@@ -23,13 +23,13 @@ async fn until(world: &World, holds: impl Fn(&Status) -> bool) -> Status {
             if holds(&status) {
                 return status;
             }
-            tokio::task::yield_now().await;
+            next_poll().await;
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, wait).await.expect("it happens")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_log_is_compacted() {
     let world = World::start_with(compact_often, Arc::new(SystemClock)).await;
     put_tokens(&world.meta(), 0..300).await;
@@ -37,7 +37,7 @@ async fn the_log_is_compacted() {
     assert_eq!(tokens(&world.meta(), Consistency::Linearizable).await.1, names(0..300));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_short_log_is_compacted_only_on_request() {
     let compact_seldom = |config: &mut Config| {
         config.compaction = Compaction { log_bytes_min: 1 << 20, ..Compaction::every(10, 0) };
@@ -51,7 +51,7 @@ async fn a_short_log_is_compacted_only_on_request() {
     assert!(world.node().status().log_entries >= 100, "the request causes a single snapshot");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn purged_entries_are_not_needed_after_a_crash() {
     // Timed checkpoints are off: only the checkpoint of a snapshot protects the purged entries.
     let mut world = World::start_with(compact_often, Arc::new(SystemClock)).await;
@@ -66,7 +66,7 @@ async fn purged_entries_are_not_needed_after_a_crash() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_survives_a_restart() {
     let mut world = World::start_with(compact_often, Arc::new(SystemClock)).await;
     put_tokens(&world.meta(), 0..120).await;
@@ -77,7 +77,7 @@ async fn a_snapshot_survives_a_restart() {
     assert!(after.log_entries < 100, "{after:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_lost_state_file_is_rebuilt_from_the_snapshot_and_the_log() {
     let mut world = World::start_with(compact_often, Arc::new(SystemClock)).await;
     put_tokens(&world.meta(), 0..120).await;

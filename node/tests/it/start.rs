@@ -13,7 +13,7 @@ async fn refusal(config: Config) -> StartError {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_directory_in_use_is_refused() {
     let world = World::start().await;
     let error = refusal(world.config.clone()).await;
@@ -21,7 +21,7 @@ async fn a_directory_in_use_is_refused() {
     assert!(error.to_string().contains("in use by another process"), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_directory_of_another_member_is_refused() {
     let mut world = World::start().await;
     world.stop().await;
@@ -29,7 +29,7 @@ async fn a_directory_of_another_member_is_refused() {
     assert!(matches!(error, StartError::OtherNode { found: 1, expected: 2, .. }), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_lost_its_log_or_its_marker_does_not_start() {
     for file in ["log.redb", "marker"] {
         let mut world = World::start().await;
@@ -40,7 +40,7 @@ async fn a_member_that_lost_its_log_or_its_marker_does_not_start() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_interrupted_first_start_is_resumed() {
     let mut world = World::start().await;
     world.stop().await;
@@ -56,7 +56,7 @@ async fn an_interrupted_first_start_is_resumed() {
     assert!(!world.config.data_dir.join("state.redb.part").exists());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_name_of_the_group_never_changes() {
     let mut world = World::start().await;
     let name = world.node().cluster().expect("a name").to_owned();
@@ -67,7 +67,7 @@ async fn the_name_of_the_group_never_changes() {
 }
 
 #[cfg(unix)]
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_directory_is_private() {
     use std::os::unix::fs::PermissionsExt;
     let world = World::start().await;
@@ -75,7 +75,7 @@ async fn a_new_directory_is_private() {
     assert_eq!(mode & 0o777, 0o700);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_file_is_named_in_the_error() {
     for name in ["state.redb", "log.redb"] {
         let mut world = World::start().await;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roadstead_node::LocalMeta;
-use roadstead_node::testing::cluster::TEST_TIMEOUT;
+use roadstead_node::testing::cluster::{TEST_TIMEOUT, next_poll};
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::net::{Net, others};
 use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
@@ -24,11 +25,11 @@ async fn put_token_on(members: &watch::Receiver<Vec<Arc<LocalMeta>>>, name: &str
                 Err(error) => panic!("{error}"),
             }
         }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        next_poll().await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn no_write_is_lost_while_the_members_restart_one_after_the_other() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
@@ -69,7 +70,7 @@ async fn no_write_is_lost_while_the_members_restart_one_after_the_other() {
     println!("{written} writes, the longest took {longest:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn no_write_is_lost_when_all_members_restart_at_once() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
@@ -85,7 +86,7 @@ async fn no_write_is_lost_when_all_members_restart_at_once() {
     assert_eq!(tokens(&net.meta(leader), Consistency::Linearizable).await.1, names(0..30));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn concurrent_writes_share_fsyncs_on_every_member() {
     let mut net = Net::new();
     // A long timeout, because this test is about fsyncs and not about time.
@@ -106,15 +107,15 @@ async fn concurrent_writes_share_fsyncs_on_every_member() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stopping_server_ends_its_watches() {
     use roadstead_proto::pb::meta::v1 as pb;
     use roadstead_proto::pb::meta::v1::meta_client::MetaClient;
-    use roadstead_rpc::{Dialer, ProcessRole};
+    use roadstead_rpc::ProcessRole;
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
     let stopping = others(leader)[0];
-    let dialer = Dialer::new(Some(net.authority.identity(ProcessRole::Gateway)));
+    let dialer = net.dialer(net.authority.identity(ProcessRole::Gateway));
     let mut meta = MetaClient::new(dialer.channel(&net.address(stopping), ProcessRole::Node).expect("a channel"));
     let after = net.node(stopping).status().applied.unwrap_or(0);
     let mut watch = meta.watch(pb::WatchRequest { after }).await.expect("a watch").into_inner();

@@ -17,7 +17,7 @@ async fn next(watch: &mut Watch) -> Change {
     change.expect("a change in time").expect("a change")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_published_change_is_readable() {
     let world = World::start().await;
     let meta = world.meta();
@@ -38,7 +38,7 @@ async fn a_published_change_is_readable() {
     writer.await.expect("the writer");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_resumes_where_it_ended() {
     let world = World::start().await;
     let meta = world.meta();
@@ -60,7 +60,7 @@ async fn a_watch_resumes_where_it_ended() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn changes_from_before_a_restart_are_compacted() {
     let mut world = World::start().await;
     let (before, _) = tokens(&world.meta(), Consistency::Linearizable).await;
@@ -74,7 +74,7 @@ async fn changes_from_before_a_restart_are_compacted() {
     assert!(next(&mut watch).await.revision > now);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_behind_the_requested_revision_refuses_a_watch_after_the_timeout() {
     // The short timeout is set only now, because the first start may take longer.
     let mut world = World::start().await;
@@ -96,7 +96,7 @@ async fn silence(watch: &mut Watch) {
     tokio::time::timeout(TEST_TIMEOUT, events).await.expect("the events stop");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_without_a_quorum_sends_no_progress_events() {
     let net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;

@@ -133,7 +133,7 @@ fn run_promises(run_args: &RunArgs, trace: Option<trace::Trace>) -> ExitCode {
     }));
     let history = {
         let _clocks = mad_turmoil::time::SimClocksGuard::init();
-        promises::run(run_args.seed).expect("the run failed")
+        promises::run(run_args.seed, run_args.sabotage.as_deref().and_then(sabotage::named)).expect("the run failed")
     };
     let text = history.to_string();
     if let Some(path) = &run_args.history_to {

@@ -4,21 +4,20 @@
 //! gateways share one paused runtime and the metadata in memory, and their connections are pipes.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
-use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use roadstead_base::config::{AnonymousPull, Config, Prefetch, SpaceSettings};
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_base::http_server::Listener;
 use roadstead_gateway::Gateway;
 use roadstead_model::{ADMIN_TOKEN, Cluster, GATEWAYS, History, Plan, World, play};
+use roadstead_node::testing::pipes::{Incoming, Pipes};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::{Role, TokenHash};
@@ -29,21 +28,24 @@ use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_rpc::{Connect, Connection, Dialer};
 use roadstead_state::memory::InMemoryMeta;
 use roadstead_storage::testing::faulty::FaultyStore;
-use tokio::io::DuplexStream;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::BEGINNING_MS;
+use crate::history::{self, Counter};
 use crate::hosts::gateway::{components, config};
 use crate::hosts::{ADMIN_PORT, GATEWAY_PORT, PEER_PORT, gateway_name};
+use crate::net::Accepted;
+use crate::recording::Recording;
+use crate::sabotage::Sabotage;
 use crate::upstream::{received, request_head};
 
 /// What the latency of registries and of offloaded work may add to a promised time.
 pub(crate) const TOLERANCE: Duration = Duration::from_millis(300);
 
 /// Runs the plan of `seed`, in the current directory.
-pub(crate) fn run(seed: u64) -> io::Result<History> {
+pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     runtime.block_on(async {
         let plan = Plan::from_seed(seed);
@@ -52,6 +54,7 @@ pub(crate) fn run(seed: u64) -> io::Result<History> {
             world: Arc::new(World::new(5000)),
             meta: Arc::new(InMemoryMeta::new(Arc::clone(&clock) as Arc<_>)),
             clock,
+            sabotage,
             bucket: FaultyStore::in_memory_bucket(),
             pipes: Arc::default(),
             prefetch: NonZeroUsize::new(plan.prefetch).map(|at_once| Prefetch { at_once }),
@@ -79,6 +82,7 @@ struct Gateways {
     clock: Arc<RuntimeClock>,
     bucket: Arc<FaultyStore>,
     pipes: Arc<Pipes>,
+    sabotage: Option<Sabotage>,
     prefetch: Option<Prefetch>,
     running: [RefCell<Option<RunningGateway>>; GATEWAYS],
 }
@@ -101,12 +105,18 @@ impl Cluster for Gateways {
         let exchange = Arc::new(Registries(Arc::clone(&self.world)));
         let clock = Arc::clone(&self.clock);
         let dialer = Dialer::through(Arc::clone(&self.pipes) as Arc<_>);
-        let components = components(&self.bucket, Arc::clone(&self.meta), exchange, clock, dialer).await;
+        // Only for its deliberate errors: the model has a history of its own.
+        let recorder = history::History::default().of(&name);
+        let meta = Recording::new(Arc::clone(&self.meta), recorder, Counter::default(), self.sabotage);
+        let components = components(&self.bucket, Arc::new(meta), exchange, clock, dialer).await;
         let components = components.ok_or_else(|| io::Error::other("cannot open the bucket"))?;
         let gateway = Gateway::start(config, components).await.map_err(io::Error::other)?;
-        let [public, admin, peers] = [GATEWAY_PORT, ADMIN_PORT, PEER_PORT].map(|port| self.pipes.listen(&name, port));
+        let [public, admin, peers] =
+            [GATEWAY_PORT, ADMIN_PORT, PEER_PORT].map(|port| self.pipes.listen(&format!("{name}:{port}")));
+        let corrupts = self.sabotage == Some(Sabotage::WrongBytes);
+        let [public, admin] = [public, admin].map(|incoming| PipeListener { incoming, corrupts });
         let stop = CancellationToken::new();
-        let task = tokio::spawn(gateway.with_peers_through(peers.0.map(Ok)).serve(public, admin, stop.clone()));
+        let task = tokio::spawn(gateway.with_peers_through(peers).serve(public, admin, stop.clone()));
         self.running[number].replace(Some((stop, task)));
         Ok(())
     }
@@ -125,38 +135,16 @@ impl Clock for RuntimeClock {
     }
 }
 
-/// The listeners, by address.
-#[derive(Debug, Default)]
-struct Pipes(Mutex<BTreeMap<String, UnboundedSender<DuplexStream>>>);
-
-impl Pipes {
-    fn listen(&self, host: &str, port: u16) -> PipeListener {
-        let (sender, receiver) = unbounded();
-        self.0.lock().expect("the lock is not poisoned").insert(format!("{host}:{port}"), sender);
-        PipeListener(receiver)
-    }
+struct PipeListener {
+    incoming: Incoming,
+    corrupts: bool,
 }
-
-#[async_trait]
-impl Connect for Pipes {
-    async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
-        let (near, far) = tokio::io::duplex(64 * 1024);
-        let listeners = self.0.lock().expect("the lock is not poisoned");
-        listeners
-            .get(address)
-            .and_then(|listener| listener.unbounded_send(far).ok())
-            .ok_or(io::ErrorKind::ConnectionRefused)?;
-        Ok(Box::new(near))
-    }
-}
-
-struct PipeListener(UnboundedReceiver<DuplexStream>);
 
 #[async_trait]
 impl Listener for PipeListener {
     async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, SocketAddr)> {
-        let stream = self.0.next().await.ok_or(io::ErrorKind::NotConnected)?;
-        Ok((Box::new(stream), SocketAddr::from(([192, 0, 2, 1], 1))))
+        let stream = self.incoming.next().await.ok_or(io::ErrorKind::NotConnected)??;
+        Ok((Box::new(Accepted { stream, corrupts: self.corrupts }), SocketAddr::from(([192, 0, 2, 1], 1))))
     }
 }
 

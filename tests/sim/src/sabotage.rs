@@ -32,7 +32,7 @@ pub(crate) struct Trial {
 }
 
 /// At least one trial for each invariant.
-pub(crate) const TRIALS: [Trial; 8] = [
+pub(crate) const TRIALS: [Trial; 10] = [
     Trial {
         name: "every-gateway-leads",
         sabotage: Sabotage::EveryGatewayLeads,
@@ -75,6 +75,13 @@ pub(crate) const TRIALS: [Trial; 8] = [
         sabotage: Sabotage::NoDeletions,
         scenario: "full_store",
         violates: "bucket and metadata name the same objects",
+    },
+    Trial { name: "model-wrong-bytes", sabotage: Sabotage::WrongBytes, scenario: "promises", violates: "damaged blob" },
+    Trial {
+        name: "model-every-gateway-leads",
+        sabotage: Sabotage::EveryGatewayLeads,
+        scenario: "promises",
+        violates: "one download",
     },
 ];
 

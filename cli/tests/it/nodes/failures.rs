@@ -1,12 +1,12 @@
 //! The metadata client while nodes are stopped, hang, lag or are all down.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roadstead_base::metadata::GrpcMeta;
 use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::secrets::encryption::Keyring;
-use roadstead_node::testing::cluster::address;
+use roadstead_node::testing::cluster::{address, next_poll};
 use roadstead_proto::cache::entry::{EntryRef, TagKey};
 use roadstead_proto::clock::SystemClock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
@@ -17,15 +17,15 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::{Change, Changed, WatchEvent};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::wire::ConnectionState;
 use super::world::Nodes;
 use roadstead_testkit::TIMEOUT;
 
-/// The tolerance for deadlines on a busy machine. Deadline and tolerance together stay below the 20 s that a call for
-/// the whole configuration may take.
-const SLACK: Duration = Duration::from_secs(12);
+/// What the steps of a call may add to its deadline.
+const SLACK: Duration = Duration::from_secs(1);
 
 fn entry() -> EntryRef {
     let reference = Reference::Tag("1.0".parse().unwrap());
@@ -37,7 +37,7 @@ async fn purge(meta: &impl MetaStore) -> Result<(), MetaError> {
     meta.propose(Command::PurgeEntry(entry())).await.map(drop)
 }
 
-/// Writes until it succeeds. On a busy machine an election may take longer than one call.
+/// Writes until it succeeds. An election may take longer than one call.
 async fn write_until_accepted(client: &GrpcMeta) {
     let mut tries = 1;
     while purge(client).await.is_err() {
@@ -80,7 +80,7 @@ impl Nodes {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn reads_continue_and_writes_reach_the_new_leader() {
     let mut nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -93,6 +93,7 @@ async fn reads_continue_and_writes_reach_the_new_leader() {
         while is_stopped.try_recv().is_err() {
             read_row(&reader).await.expect("no read fails");
             reads += 1;
+            next_poll().await;
         }
         reads
     });
@@ -102,7 +103,7 @@ async fn reads_continue_and_writes_reach_the_new_leader() {
     assert!(reads.await.expect("no read fails") > 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_waits_for_the_next_leader() {
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
@@ -113,7 +114,7 @@ async fn a_write_waits_for_the_next_leader() {
     write_until_accepted(&nodes.client()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_refers_the_client_to_the_leader() {
     let nodes = Nodes::start(3).await;
     let follower = nodes.followers().await[0];
@@ -122,7 +123,7 @@ async fn a_follower_refers_the_client_to_the_leader() {
     revision(&client, Consistency::Linearizable).await.expect("the hint is followed");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_hanging_node_delays_only_one_call() {
     let nodes = Nodes::start(3).await;
     for hanging_node in nodes.ids() {
@@ -133,7 +134,7 @@ async fn a_hanging_node_delays_only_one_call() {
         read_row(&client).await.unwrap();
         nodes.set_all(ConnectionState::Up);
         nodes.wire.set(&address(hanging_node), ConnectionState::Hanging);
-        // A call that waits for the hanging node takes at least this long. On a busy machine other calls may, too.
+        // A call that waits for the hanging node takes at least this long.
         let is_quick = async || {
             let began = Instant::now();
             read_row(&client).await.expect("others answer");
@@ -150,7 +151,7 @@ async fn a_hanging_node_delays_only_one_call() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn every_call_has_a_deadline() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -172,7 +173,7 @@ async fn every_call_has_a_deadline() {
     tokio::join!(local, linearizable, write);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_with_a_lost_answer_is_not_repeated() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -190,7 +191,7 @@ async fn a_write_with_a_lost_answer_is_not_repeated() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_resumes_without_loss_after_an_outage() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -215,7 +216,7 @@ async fn a_watch_resumes_without_loss_after_an_outage() {
         loop {
             match client.watch(heard).await {
                 Ok(watch) => return watch,
-                Err(MetaError::Unavailable(_)) => tokio::time::sleep(Duration::from_millis(20)).await,
+                Err(MetaError::Unavailable(_)) => next_poll().await,
                 Err(error) => panic!("{error}"),
             }
         }
@@ -232,7 +233,7 @@ async fn a_watch_resumes_without_loss_after_an_outage() {
     purge(&client).await.expect("writes are back");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_uses_a_node_that_has_the_changes_or_is_compacted() {
     let mut nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -258,7 +259,7 @@ async fn a_watch_uses_a_node_that_has_the_changes_or_is_compacted() {
     assert!(next_change(&mut watch).await.unwrap().revision > now);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_silent_watch_ends() {
     let nodes = Nodes::start(1).await;
     let client = nodes.client();
@@ -275,7 +276,7 @@ async fn a_silent_watch_ends() {
     assert!(began.elapsed() < limits::WATCH_SILENCE_MAX + SLACK, "{:?}", began.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_gateway_detects_nodes_without_a_quorum() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -287,7 +288,7 @@ async fn a_gateway_detects_nodes_without_a_quorum() {
     let until = async |what: &str, holds: &dyn Fn(Duration) -> bool| {
         let wait = async {
             while !holds(snapshots.disconnected_for()) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                next_poll().await;
             }
         };
         tokio::time::timeout(TIMEOUT, wait).await.expect(what);
@@ -303,7 +304,7 @@ async fn a_gateway_detects_nodes_without_a_quorum() {
     following.await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn revisions_never_go_back_and_stale_rows_are_a_last_resort() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -324,7 +325,7 @@ async fn revisions_never_go_back_and_stale_rows_are_a_last_resort() {
     assert!(revision(&client, Consistency::Local).await.unwrap() >= seen);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_name_can_resolve_to_several_nodes_and_is_resolved_again() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client_of(vec!["nodes:1".to_owned()]);
@@ -341,7 +342,7 @@ async fn a_name_can_resolve_to_several_nodes_and_is_resolved_again() {
     read_row(&client).await.expect("the last resolved addresses are used while the name cannot be resolved");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nodes_without_a_quorum_refuse_a_watch_and_still_serve_all_reads() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
@@ -351,7 +352,7 @@ async fn nodes_without_a_quorum_refuse_a_watch_and_still_serve_all_reads() {
     }
     let refused = async {
         while client.watch(Revision(0)).await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            next_poll().await;
         }
     };
     tokio::time::timeout(TIMEOUT, refused).await.expect("the nodes notice that they receive no changes");

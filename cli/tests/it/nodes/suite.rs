@@ -12,12 +12,12 @@ async fn client_of(size: u64) -> (Arc<GrpcMeta>, Nodes) {
     (Arc::new(nodes.client()), nodes)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_client_of_one_node_passes_the_conformance_suite() {
     conformance::run_all(|| client_of(1)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_client_of_three_nodes_passes_the_conformance_suite() {
     conformance::run_all(|| client_of(3)).await;
 }

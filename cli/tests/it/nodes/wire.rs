@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use roadstead_node::testing::pipes::{Incoming, Pipes};
 use roadstead_rpc::{Connect, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, copy, copy_bidirectional, split};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 /// The state of a connection.
@@ -22,30 +21,26 @@ pub(crate) enum ConnectionState {
     NoAnswers,
 }
 
-struct Endpoint {
-    address: SocketAddr,
-    state: watch::Sender<ConnectionState>,
-}
-
 #[derive(Default)]
 pub(crate) struct Wire {
-    endpoints: Mutex<BTreeMap<String, Endpoint>>,
+    pipes: Pipes,
+    endpoints: Mutex<BTreeMap<String, watch::Sender<ConnectionState>>>,
     names: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 impl Wire {
-    fn endpoints(&self) -> MutexGuard<'_, BTreeMap<String, Endpoint>> {
+    fn endpoints(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<ConnectionState>>> {
         self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Maps `name` to `address`.
-    pub(crate) fn add(&self, name: &str, address: SocketAddr) {
-        self.endpoints().insert(name.to_owned(), Endpoint { address, state: watch::channel(ConnectionState::Up).0 });
+    pub(crate) fn listen(&self, name: &str) -> Incoming {
+        self.endpoints().insert(name.to_owned(), watch::channel(ConnectionState::Up).0);
+        self.pipes.listen(name)
     }
 
     /// Sets the state of all connections to `name`, including open ones.
     pub(crate) fn set(&self, name: &str, state: ConnectionState) {
-        self.endpoints()[name].state.send_replace(state);
+        self.endpoints()[name].send_replace(state);
     }
 
     /// Makes `name` resolve to all of `addresses`.
@@ -91,16 +86,11 @@ pub(crate) struct WireConnector(pub(crate) Arc<Wire>);
 #[async_trait::async_trait]
 impl Connect for WireConnector {
     async fn connect(&self, name: &str) -> io::Result<Box<dyn Connection>> {
-        let (address, state) = {
-            let endpoints = self.0.endpoints();
-            let end = endpoints.get(name).ok_or(io::ErrorKind::NotFound)?;
-            (end.address, end.state.subscribe())
-        };
+        let state = self.0.endpoints().get(name).ok_or(io::ErrorKind::NotFound)?.subscribe();
         if *state.borrow() == ConnectionState::Refused {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+        let stream = self.0.pipes.connect(name).await?;
         let (here, near) = tokio::io::duplex(1 << 16);
         tokio::spawn(copy_while_unchanged(near, stream, state));
         Ok(Box::new(here))

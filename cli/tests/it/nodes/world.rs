@@ -9,7 +9,6 @@ use roadstead_node::{Compaction, grpc};
 use roadstead_proto::clock::SystemClock;
 use roadstead_rpc::Dialer;
 use tempfile::TempDir;
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -41,11 +40,10 @@ impl Nodes {
     }
 
     async fn serve(&mut self, id: u64) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        self.wire.add(&address(id), listener.local_addr().unwrap());
+        let incoming = self.wire.listen(&address(id));
         let node = Arc::clone(self.cluster.node(id));
         let stop = CancellationToken::new();
-        let served = grpc::serve(node, listener, None, stop.clone());
+        let served = grpc::serve_through(node, incoming, None, stop.clone());
         self.serving.insert(id, (stop, tokio::spawn(async { served.await.unwrap() })));
     }
 

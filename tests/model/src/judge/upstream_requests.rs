@@ -83,15 +83,20 @@ fn one_download(history: &History, said: &Statement, tolerance: Seconds) -> Opti
     let has_failed = history.statements.iter().any(|other| {
         let is_failure = match other.meaning {
             Meaning::Here(_) | Meaning::Nothing => false,
-            Meaning::Fault(_) => true,
+            Meaning::Fault(_) => other.registry == said.registry,
             _ => other.target == said.target && other.registry == said.registry,
         };
         is_failure && meanwhile.contains(&other.at)
     });
+    let first_request = history.statements.iter().find(|first| first.target == said.target)?;
     let has_changed = history.steps.iter().any(|step| {
-        !matches!(step.change, Change::Registry(_))
-            && step.began <= said.at
-            && step.ended + tolerance >= *meanwhile.start()
+        let may_lose_blob = match step.change {
+            Change::Registry(_) | Change::Move(_) | Change::Validity(_) | Change::TestConnection => false,
+            // Each herd begins with the deletion of its tag. That does not concern the new layer.
+            Change::DeleteEntry(_) => step.ended + tolerance >= first_request.at,
+            _ => true,
+        };
+        may_lose_blob && step.began <= said.at && step.ended + tolerance >= *meanwhile.start()
     });
     // Without ranges, an upstream can show only by the whole blob that one of its repositories has it.
     let is_proof =
