@@ -21,4 +21,14 @@ jobs:
   changed-paths:
     uses: ./.github/workflows/jobs.yml
     with:
-      selection: changed ${{ github.event.pull_request.base.sha || github.event.before }}
+      # The first push and a forced one have no commit to compare with.
+      selection: ${{ (github.event.created || github.event.forced) && 'guards' || format('changed {0}', github.event.pull_request.base.sha || github.event.before) }}
+
+  # Branch protection requires this job, because the names of the others depend on the change.
+  passed:
+    needs: [gate, changed-paths]
+    if: always()
+    runs-on: ubuntu-24.04
+    steps:
+      - if: contains(needs.*.result, 'failure') || contains(needs.*.result, 'cancelled')
+        run: exit 1

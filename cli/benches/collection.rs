@@ -5,9 +5,8 @@
 //! The metadata names that many objects (`roadstead_node::testing::fill`), and the store has all of them, as empty files. They are
 //! old enough that the collection looks up each of them in the metadata.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use clap::Parser;
@@ -18,6 +17,7 @@ use roadstead_loadtest::driver::{Job, Work};
 use roadstead_loadtest::puller::{Access, ClientKind, Tally};
 use roadstead_loadtest::registry::{Config, Recipe, Upstream};
 use roadstead_node::testing::fill;
+use roadstead_testkit::{Process, Roadstead, command};
 use tokio_util::sync::CancellationToken;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -43,58 +43,25 @@ struct Arguments {
     directory: PathBuf,
 }
 
-/// `roadstead serve`. Killed when dropped.
-struct Server {
-    process: Child,
-    directory: PathBuf,
-    url: String,
+fn serve(directory: &Path, upstream: &Upstream) -> Roadstead {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_roadstead"));
+    command.args(["serve", "--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0", "--storage-budget=1000TB"]);
+    command.args(["--allow-upstream-network=127.0.0.0/8", &format!("--upstream=local={}", upstream.url())]);
+    command.arg("--data-dir").arg(directory).env("RUST_LOG", "warn");
+    Roadstead::start(command)
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-impl Server {
-    fn start(directory: &Path, upstream: &Upstream) -> Result<Self, Failure> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_roadstead"));
-        command.args(["serve", "--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0", "--storage-budget=1000TB"]);
-        command.args(["--allow-upstream-network=127.0.0.0/8", &format!("--upstream=local={}", upstream.url())]);
-        command.arg("--data-dir").arg(directory).env("RUST_LOG", "warn").stdout(Stdio::piped());
-        let mut process = command.spawn()?;
-        let lines = BufReader::new(process.stdout.take().ok_or("no output")?).lines();
-        let lines = lines.take_while(|line| line.as_ref().is_ok_and(|line| !line.contains("docker pull")));
-        let lines: Vec<String> = lines.collect::<Result<_, _>>()?;
-        let field = |name| lines.iter().find_map(|line| line.trim().strip_prefix(name)).map(str::trim);
-        let prefix = field("Pull prefix").ok_or("roadstead did not start")?;
-        let url = format!("http://{}", prefix.split('/').next().unwrap_or_default());
-        Ok(Self { process, directory: directory.to_owned(), url })
-    }
-
-    /// Ends it, and syncs its files.
-    fn stop(mut self) -> Result<(), Failure> {
-        Command::new("kill").arg(self.process.id().to_string()).status()?;
-        self.process.wait()?;
-        Ok(())
-    }
-
-    fn collect(&self) -> Result<Child, Failure> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_roadstead"));
-        command.args(["cache", "gc", "--url", &self.url, "--token-file"]).arg(self.directory.join("admin-token"));
-        Ok(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
-    }
+fn collect(server: &Roadstead, directory: &Path) -> Process {
+    Process::spawn(command(directory, &["cache", "gc", "--url", &server.url, "--token-file", "admin-token"]))
 }
 
 /// Ends a collection. Fails if it has ended before, because then the measurement was longer than the collection.
-fn cancel(collection: &mut Child) -> Result<(), Failure> {
-    if let Some(status) = collection.try_wait()? {
-        return Err(format!("the collection ended during the measurement, with {status}: use more --entries").into());
+fn cancel(mut collection: Process) -> Result<(), Failure> {
+    if collection.is_running() {
+        Ok(())
+    } else {
+        Err("the collection ended during the measurement: use more --entries".into())
     }
-    collection.kill()?;
-    collection.wait()?;
-    Ok(())
 }
 
 fn create_objects(store: &Path, entries: u64) -> Result<(), Failure> {
@@ -144,10 +111,10 @@ async fn main() -> Result<(), Failure> {
 
 async fn measure(arguments: &Arguments, directory: &Path, upstream: &Upstream) -> Result<(), Failure> {
     println!("storing {} objects, which takes some minutes", arguments.entries);
-    Server::start(directory, upstream)?.stop()?;
+    serve(directory, upstream).stop();
     fill::fill(&directory.join("node"), arguments.entries)?;
     create_objects(&directory.join("blobs"), arguments.entries)?;
-    let server = Server::start(directory, upstream)?;
+    let server = serve(directory, upstream);
     println!("{} objects are stored", arguments.entries);
 
     let time = Some(Span(Duration::from_secs(arguments.seconds)));
@@ -164,9 +131,9 @@ async fn measure(arguments: &Arguments, directory: &Path, upstream: &Upstream) -
     let mut with = Vec::new();
     for _ in 0..arguments.rounds {
         without.push(per_second(&job).await?);
-        let mut collection = server.collect()?;
+        let collection = collect(&server, directory);
         with.push(per_second(&job).await?);
-        cancel(&mut collection)?;
+        cancel(collection)?;
     }
     println!("requests per second without a collection: {without:.0?}");
     println!("requests per second during a collection:  {with:.0?}");
@@ -183,9 +150,9 @@ async fn measure(arguments: &Arguments, directory: &Path, upstream: &Upstream) -
         Ok::<_, Failure>((processor_time(&[server.process.id()])? - before).as_secs_f64() / idle.as_secs_f64())
     };
     let alone = used().await?;
-    let mut collection = server.collect()?;
+    let collection = collect(&server, directory);
     let collecting = used().await?;
-    cancel(&mut collection)?;
+    cancel(collection)?;
     println!("processors in use: {alone:.3} without pulls, {collecting:.3} with a collection");
     Ok(())
 }

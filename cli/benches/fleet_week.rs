@@ -6,9 +6,8 @@
 //! `roadstead serve` runs on that node, and answers the questions over HTTP.
 
 use std::collections::HashMap;
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, Stdio};
+use std::process;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
@@ -26,6 +25,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::records::statistics::{Counts, HALF_HOURS_PER_DAY, HalfHour, Series, StatisticsRow};
 use roadstead_proto::records::story::{Step, Story};
 use roadstead_proto::time::Timestamp;
+use roadstead_testkit::Roadstead;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -80,40 +80,12 @@ struct Arguments {
     directory: PathBuf,
 }
 
-/// `roadstead serve`. Killed when dropped.
-struct Server {
-    process: Child,
-    url: String,
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-impl Server {
-    fn start(directory: &Path) -> Result<Self, Failure> {
-        let mut command = process::Command::new(env!("CARGO_BIN_EXE_roadstead"));
-        command.args(["serve", "--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0"]);
-        command.args(["--allow-upstream-network=127.0.0.0/8", &format!("--upstream=local={UPSTREAM_URL}")]);
-        command.arg("--data-dir").arg(directory).env("RUST_LOG", "error").stdout(Stdio::piped());
-        let mut server = Self { process: command.spawn()?, url: String::new() };
-        let lines = BufReader::new(server.process.stdout.as_mut().ok_or("no output")?).lines();
-        let prefix =
-            lines.map_while(Result::ok).find_map(|line| Some(line.trim().strip_prefix("Pull prefix")?.to_owned()));
-        let prefix = prefix.ok_or("roadstead did not start")?;
-        server.url = format!("http://{}", prefix.trim().split('/').next().unwrap_or_default());
-        Ok(server)
-    }
-
-    /// Ends it, and syncs its files.
-    fn stop(mut self) -> Result<(), Failure> {
-        process::Command::new("kill").arg(self.process.id().to_string()).status()?;
-        self.process.wait()?;
-        Ok(())
-    }
+fn serve(directory: &Path) -> Roadstead {
+    let mut command = process::Command::new(env!("CARGO_BIN_EXE_roadstead"));
+    command.args(["serve", "--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0"]);
+    command.args(["--allow-upstream-network=127.0.0.0/8", &format!("--upstream=local={UPSTREAM_URL}")]);
+    command.arg("--data-dir").arg(directory).env("RUST_LOG", "error");
+    Roadstead::start(command)
 }
 
 struct Team {
@@ -290,7 +262,7 @@ fn print_sizes(directory: &Path) -> Result<(), Failure> {
 }
 
 async fn ask(directory: &Path, team: &Team, first: Day, rounds: u32) -> Result<(), Failure> {
-    let server = Server::start(directory)?;
+    let server = serve(directory);
     let token = std::fs::read_to_string(directory.join("admin-token"))?;
     let client = reqwest::Client::builder().no_proxy().build()?;
     println!("\n{:<40} {:>10} {:>10} {:>10}", "question", "median ms", "max ms", "bytes");
@@ -324,7 +296,7 @@ async fn measure(arguments: &Arguments, directory: &Path) -> Result<(), Failure>
     let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
     let first = Day::of(now).before(arguments.days - 1);
     println!("recording {} days with {PULLS_PER_DAY} pulls each, of {TEAMS} teams", arguments.days);
-    Server::start(directory)?.stop()?;
+    serve(directory).stop();
     let teams = record(&directory.join("node"), first, now).await?;
     print_sizes(&directory.join("node"))?;
     ask(directory, &teams[0], first, arguments.rounds).await

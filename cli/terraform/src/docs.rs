@@ -10,7 +10,6 @@ use crate::resources::{DATA_SOURCES, RESOURCES};
 use crate::schema::{Attribute, Schema, Source, Type};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/terraform");
-const UPDATE_VARIABLE: &str = "ROADSTEAD_UPDATE_PAGES";
 
 fn type_name(value_type: &Type) -> String {
     match value_type {
@@ -72,7 +71,7 @@ fn example(beginnings: &[&str]) -> String {
 fn page(page_title: &str, title: &str, schema: &Schema, example: &str) -> String {
     let description = schema.description;
     format!(
-        "---\n# Generated from the schema by `{UPDATE_VARIABLE}=1 cargo test -p roadstead --bins terraform::docs`.\n\
+        "---\n# Generated from the schema by `cargo xtask golden`.\n\
          page_title: \"{page_title}\"\ndescription: |-\n  {description}\n---\n\n# {title}\n\n{description}\n\n\
          ## Example Usage\n\n```terraform\n{example}```\n\n## Schema\n{}",
         sections(&schema.attributes, |title| format!("### {title}"))
@@ -107,11 +106,11 @@ fn pages() -> BTreeMap<String, String> {
 fn the_reference_pages_are_current() {
     for (name, page) in pages() {
         let path = Path::new(DIRECTORY).join("docs").join(&name);
-        if std::env::var_os(UPDATE_VARIABLE).is_some() {
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, &page).unwrap();
         }
         let is_current = fs::read_to_string(path).is_ok_and(|stored| stored == page);
-        assert!(is_current, "{name} is not current: run this test with {UPDATE_VARIABLE}=1");
+        assert!(is_current, "{name} is not current: run `cargo xtask golden`");
     }
 }

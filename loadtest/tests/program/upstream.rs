@@ -1,10 +1,10 @@
 //! `roadstead-loadtest upstream` as scripts use it.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::Image;
+use roadstead_testkit::Process;
 
 use crate::world::client;
 
@@ -12,46 +12,28 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_roadstead-loadtest");
 
 /// A running program and what it printed until it was ready; killed when dropped.
 struct Running {
-    child: Child,
+    process: Process,
     printed: Vec<String>,
 }
 
 impl Running {
     fn start(args: &[&str]) -> Self {
-        let mut child = Command::new(PROGRAM)
-            .args(["upstream", "--listen", "127.0.0.1:0"])
-            .args(args)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-        let printed = lines.take_while(|line| line != "ready").collect();
-        Self { child, printed }
+        let mut command = Command::new(PROGRAM);
+        command.args(["upstream", "--listen", "127.0.0.1:0"]).args(args);
+        let process = Process::spawn(command);
+        process.printed_line("ready");
+        Self { printed: process.printed_so_far().lines().map(str::to_owned).collect(), process }
     }
 
     fn url(&self) -> &str {
         self.printed[0].split(' ').nth(1).unwrap()
-    }
-
-    /// Sends SIGTERM and returns the exit code.
-    fn terminate(&mut self) -> Option<i32> {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("/bin/sh").args(["-c", &format!("kill -TERM {pid}")]).status().unwrap().success());
-        self.child.wait().unwrap().code()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
 #[tokio::test]
 async fn it_serves_the_printed_images_and_exits_cleanly() {
     let image = Image::builder(7).layers(&[1000, 2048]).build();
-    let mut program = Running::start(&["--image", "a/b:1=7:1kB,2KiB", "--image", "c:2=8:0"]);
+    let program = Running::start(&["--image", "a/b:1=7:1kB,2KiB", "--image", "c:2=8:0"]);
     let printed = program.printed.join("\n");
     assert!(printed.contains(&format!("/a/b:1  {}", image.digest())), "{printed}");
     assert!(printed.contains(&format!("{}  1000 bytes", image.layers()[0].digest())), "{printed}");
@@ -59,26 +41,26 @@ async fn it_serves_the_printed_images_and_exits_cleanly() {
     let response = client().get(format!("{url}/v2/a/b/manifests/1")).send().await.unwrap();
     assert_eq!(digest_of(&response.bytes().await.unwrap()), image.digest());
     assert_eq!(client().get(format!("{url}/v2/c/manifests/2")).send().await.unwrap().status(), 200);
-    assert_eq!(program.terminate(), Some(0));
+    program.process.stop();
 }
 
 #[tokio::test]
 async fn it_serves_a_demo_image_by_default() {
-    let mut program = Running::start(&["--token-auth", "user:secret", "--redirect", "--latency", "1ms"]);
+    let program = Running::start(&["--token-auth", "user:secret", "--redirect", "--latency", "1ms"]);
     assert!(program.printed.iter().any(|line| line.contains("/library/demo:latest  sha256:")));
     let url = program.url().to_owned();
     assert_eq!(client().get(format!("{url}/v2/")).send().await.unwrap().status(), 401);
     let token = format!("{url}/token?service=synthetic");
     assert_eq!(client().get(&token).send().await.unwrap().status(), 401);
     assert_eq!(client().get(&token).basic_auth("user", Some("secret")).send().await.unwrap().status(), 200);
-    assert_eq!(program.terminate(), Some(0));
+    program.process.stop();
 }
 
 #[tokio::test]
 async fn it_serves_tls_and_prints_the_ca_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().display().to_string();
-    let mut program = Running::start(&["--tls", &path, "--http", "1.1", "--require-client-certificate"]);
+    let program = Running::start(&["--tls", &path, "--http", "1.1", "--require-client-certificate"]);
     let ca = directory.path().join("ca.pem");
     assert!(program.printed.contains(&format!("CA certificate: {}", ca.display())), "{:?}", program.printed);
     let read = |name: &str| std::fs::read(directory.path().join(name)).unwrap();
@@ -88,13 +70,13 @@ async fn it_serves_tls_and_prints_the_ca_certificate() {
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([trusted]).identity(identity).build().unwrap();
     let response = client.get(format!("{}/v2/", program.url())).send().await.unwrap();
     assert_eq!((response.status().as_u16(), response.version()), (200, reqwest::Version::HTTP_11));
-    assert_eq!(program.terminate(), Some(0));
+    program.process.stop();
 }
 
 #[tokio::test]
 async fn a_profile_can_be_combined_with_other_options() {
     let args = ["--profile", "harbor", "--basic-auth", "u:p", "--control-listen", "127.0.0.1:0"];
-    let mut program = Running::start(&args);
+    let program = Running::start(&args);
     let printed = program.printed.join("\n");
     assert!(printed.contains("/proxy/library/demo:latest  sha256:"), "{printed}");
     let url = program.url().to_owned();
@@ -103,7 +85,7 @@ async fn a_profile_can_be_combined_with_other_options() {
     let control = program.printed.iter().find_map(|line| line.strip_prefix("control API: ")).unwrap();
     assert_eq!(client().post(format!("{control}down")).send().await.unwrap().status(), 204);
     assert!(client().get(format!("{url}/v2/")).send().await.is_err());
-    assert_eq!(program.terminate(), Some(0));
+    program.process.stop();
 }
 
 #[test]

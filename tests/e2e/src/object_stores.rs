@@ -24,7 +24,9 @@ fn storage_suite(variables: &[(&str, &str)], filters: &str) {
     for (name, value) in variables {
         suite.env(format!("ROADSTEAD_TEST_{name}"), value);
     }
-    println!("{}", run(&mut suite));
+    let printed = run(&mut suite);
+    assert!(printed.contains(" ... ok"), "no test matches {filters}");
+    println!("{printed}");
 }
 
 fn storage_suite_over_s3(address: &str, checks_signatures: &str, filters: &str) {

@@ -40,9 +40,10 @@ macro_rules! long_e2e {
     };
 }
 
-/// Builds the last release. Until the first one, formats change freely, and the upgrade is a restart.
-const BUILD_PREVIOUS: &str = r#"rm -rf "$TARGET/previous"; git clone -q . "$TARGET/previous"; cd "$TARGET/previous"
-    git checkout -q "$(git describe --tags --abbrev=0 2>/dev/null || echo HEAD)"; cargo build --release --locked --target-dir target"#;
+/// Builds the last release before this commit. Until the first one, formats change freely, and the upgrade is a restart.
+const BUILD_PREVIOUS: &str = r#"rm -rf "$TARGET/previous"
+    tag=$(git describe --tags --abbrev=0 HEAD^ 2>/dev/null) || exec install -Dt "$TARGET/previous/target/release" "$TARGET/release/roadstead"
+    git clone -q --branch "$tag" . "$TARGET/previous"; cd "$TARGET/previous"; cargo build --release --locked --target-dir target"#;
 
 const fn job(name: &'static str, tier: Tier, about: &'static str, steps: &'static [&'static str]) -> Job {
     Job { name, tier, about, steps }
@@ -65,31 +66,31 @@ pub const JOBS: &[Job] = &[
          or test(/trials::(herd|handover|quorum|leader)::|leader_is_partitioned/)"
     )]),
 
-    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/base/src/metadata/", "gateway/cache/src/", "tests/e2e/src/cluster/", "tests/kit/"]),
+    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/base/src/metadata/", "gateway/cache/src/", "tests/e2e/src/cluster/"]),
         "all trials of a cluster", &[TOOLS, BUILD, e2e!("test(/^cluster::/)")]),
     job("model", Guards(&["gateway/cache/src/", "gateway/upstream/src/", "tests/model/", "tests/e2e/src/random_histories.rs"]),
         "the model of the promises against real processes", &[TOOLS, BUILD, e2e!("test(real_processes_keep)")]),
     job("engines", Guards(&["gateway/src/pull/", "docs/users/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
-    job("object-stores", Guards(&["storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
+    job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
         "emulators of S3, Azure and Google Cloud Storage", &[".ci/tools e2e emulators", BUILD, e2e!("test(emulated)")]),
-    job("certificates", Guards(&["proto/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
+    job("certificates", Guards(&["Cargo.lock", "proto/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
         "registries with unusual certificates and responses", &[TOOLS, BUILD, e2e!("test(/^unusual_registries::/)")]),
     job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
-        "the management API against its OpenAPI document, and the Python client", &[BUILD, ".ci/api \"$@\""]),
-    job("provider", Guards(&["cli/terraform/", "proto/api/", "clients/terraform/", "docs/users/terraform.md", "tests/e2e/src/provider/"]),
+        "the management API against its OpenAPI document, and the Python client", &[TOOLS, BUILD, ".ci/api \"$@\""]),
+    job("provider", Guards(&["cli/terraform/", "cli/common/", "gateway/api-server/", "proto/api/", "clients/terraform/", "docs/users/terraform.md", "tests/e2e/src/provider/"]),
         "the Terraform provider", &[".ci/tools e2e terraform", BUILD, e2e!("test(/^provider::/)")]),
-    job("package", Guards(&["deploy/debian/", "deploy/config/", "deploy/rootfs.sh", "cli/src/", "docs/operators/packages.md", ".ci/package", ".ci/lib/"]),
+    job("package", Guards(&["deploy/debian/", "deploy/systemd/", "deploy/config/", "deploy/rootfs.sh", "cli/src/", "docs/operators/packages.md", ".ci/package", ".ci/lib/"]),
         "the Debian package under systemd", &[BUILD, ".ci/package"]),
-    job("image", Guards(&["deploy/Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", ".ci/image", ".ci/lib/"]),
+    job("image", Guards(&["deploy/Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", "docs/operators/containers.md", ".ci/image", ".ci/lib/"]),
         "the container image and the compose project", &[BUILD, ".ci/image"]),
-    job("chart", Guards(&["deploy/helm/", "deploy/config/", "cli/src/", ".ci/helm", ".ci/lib/"]),
-        "the Helm chart", &[BUILD, ".ci/helm \"$@\""]),
-    job("aws", Guards(&["deploy/terraform/", "deploy/debian/", "cli/src/", ".ci/aws", ".ci/lib/"]),
+    job("chart", Guards(&["deploy/helm/", "deploy/config/", "deploy/monitoring/", "docs/operators/kubernetes.md", "cli/src/", ".ci/helm", ".ci/lib/"]),
+        "the Helm chart", &[TOOLS, BUILD, ".ci/helm \"$@\""]),
+    job("aws", Guards(&["deploy/terraform/", "deploy/debian/", "deploy/systemd/", "cli/src/", ".ci/aws", ".ci/lib/"]),
         "the Terraform modules for AWS", &[BUILD, ".ci/aws \"$@\""]),
     job("load-balancers", Guards(&["docs/operators/load-balancers.md", "docs/operators/cluster.md", "gateway/base/src/http_server/", "tests/e2e/src/load_balancers.rs"]),
         "the documented HAProxy and nginx", &[TOOLS, BUILD, e2e!("test(/^load_balancers::/)")]),
-    job("load-driver", Guards(&["loadtest/", "docs/operators/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs"]),
+    job("load-driver", Guards(&["loadtest/", "docs/operators/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs", "tests/e2e/browser/"]),
         "the load driver, its scenarios and its report", &[TOOLS, BUILD, e2e!("test(/^load_driver::/)")]),
     job("monitoring", Guards(&["deploy/monitoring/", "docs/operators/runbook.md", "tests/e2e/src/monitoring.rs"]),
         "the alerts and the dashboard", &[TOOLS, BUILD, e2e!("test(/^monitoring::/)")]),
@@ -137,13 +138,20 @@ pub const JOBS: &[Job] = &[
 
     job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|replace_each_other/)")]),
     job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),
-    job("golden", Task, "write the golden files of the stored formats again", &["UPDATE_GOLDEN=1 cargo test --workspace --locked --test it -- golden::"]),
+    job("golden", Task, "write the golden files and the generated pages again", &[
+        "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current the_documentation_is_up_to_date",
+    ]),
 ];
+
+/// What the jobs themselves are built on. A change there requires all jobs that guard paths.
+const COMMON_PATHS: &[&str] = &["tests/kit/", "tests/e2e/src/support/", ".ci/tools", ".config/"];
 
 /// The jobs that guard one of these files.
 pub fn required_by(files: &[&str]) -> Vec<&'static Job> {
     let is_changed = |path: &&str| files.iter().any(|file| file.starts_with(path));
-    JOBS.iter().filter(|job| matches!(job.tier, Guards(paths) if paths.iter().any(is_changed))).collect()
+    JOBS.iter()
+        .filter(|job| matches!(job.tier, Guards(paths) if paths.iter().chain(COMMON_PATHS).any(is_changed)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -164,7 +172,7 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         for job in JOBS {
             let Guards(paths) = job.tier else { continue };
-            for path in paths {
+            for path in paths.iter().chain(COMMON_PATHS) {
                 let (folder, beginning) = path.rsplit_once('/').unwrap_or(("", path));
                 let mut entries = std::fs::read_dir(root.join(folder)).into_iter().flatten().flatten();
                 assert!(

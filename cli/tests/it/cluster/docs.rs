@@ -44,6 +44,8 @@ impl Page {
     fn commands(&self, marker: &str) -> Vec<String> {
         let (_, behind) = PAGE.split_once(&format!("<!-- {marker} -->\n```console\n")).unwrap();
         let (block, _) = behind.split_once("```").unwrap();
+        // `cargo test` needs no program beyond the base system.
+        let block = block.replace("openssl rand -hex 32", &format!("echo {SECRET_KEY}"));
         let moved = |line: &str| {
             // In one pass, because a replacement address may also occur on the page.
             line.split(' ')

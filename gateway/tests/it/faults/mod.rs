@@ -35,8 +35,8 @@ pub(crate) use lines;
 const HEAD: &str = "# Faults\n\n\
     Upstream, storage and client faults, with the result for the client, whether the content is stored, and \
     the number of upstream requests. Each line is a test in `gateway/tests/it/faults/`; its name is in the \
-    last column. This page is generated from the tests by `ROADSTEAD_WRITE_DOCS=1 cargo test -p \
-    roadstead-gateway --test it faults`, and a test fails if it is not up to date.\n\n\
+    last column. This page is generated from the tests by `cargo xtask golden`, \
+    and a test fails if it is not up to date.\n\n\
     After each test the fault is removed and the clock advances. The same gateway then has to serve the \
     content completely: without the upstream if the content was stored, otherwise by a new download. After a \
     drain no task and no temporary file may be left, and a restarted gateway has to serve the content too. \
@@ -64,7 +64,7 @@ fn page() -> String {
 #[test]
 fn the_documentation_is_up_to_date() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/developers/faults.md");
-    if std::env::var_os("ROADSTEAD_WRITE_DOCS").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&file, page()).unwrap();
     }
     let there = std::fs::read_to_string(&file).unwrap_or_default();

@@ -111,7 +111,16 @@ async fn no_write_is_lost_when_the_leader_is_partitioned() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_succeed_over_slow_and_lossy_links() {
-    let mut world = World::start_on_hosts(THREE).await;
+    pull_over_bad_links(World::start_on_hosts(THREE).await).await;
+}
+
+/// Only relays can delay bytes.
+#[tokio::test(flavor = "multi_thread")]
+async fn pulls_succeed_over_delayed_links() {
+    pull_over_bad_links(World::start(THREE).await).await;
+}
+
+async fn pull_over_bad_links(mut world: World) {
     let image = world.upstream.create_image("library/image:1", 14, &[3_000_000, 400_000], false).await;
     let network = &world.network;
     let lossy = NODES.iter().flat_map(|from| NODES.iter().map(move |to| (from, to))).filter(|(from, to)| from != to);
