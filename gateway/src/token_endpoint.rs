@@ -18,6 +18,7 @@ use roadstead_access::authentication::credentials::Presented;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
 use roadstead_access::authentication::scope::Scopes;
+use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Authenticator, Principal};
 use roadstead_access::authorization;
 use roadstead_api::iso8601;
@@ -168,7 +169,7 @@ impl TokenEndpoint {
         let anonymous_pull = self.anonymous_pull.applies(head);
         let principal = match &request.password {
             None => Principal::Anonymous,
-            Some(_) if self.snapshots.disconnected_for() > limits::MAX_DISCONNECTED_AUTH => {
+            Some(_) if is_disconnected_too_long(&self.snapshots) => {
                 return Err(TokenRefusal::CutOff);
             }
             Some(password) => match self.sign_in(password.as_ref(), &snapshot, client, now).await {

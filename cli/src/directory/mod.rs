@@ -1,7 +1,7 @@
 //! Files that a process that serves pulls keeps on its own disk.
 //!
 //! A `gateway` never generates these secrets: see `gateway/secrets.rs`. How long an admin token must be is decided in
-//! `settings/pulls.rs`.
+//! `settings/token_strength.rs`.
 
 pub(crate) mod admin_token;
 mod data;

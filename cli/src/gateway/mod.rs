@@ -2,11 +2,11 @@
 //!
 //! The flags and their defaults are in `settings/cluster_options.rs` and `settings/options.rs`.
 
-mod cluster;
 mod help;
 mod secrets;
 mod settings;
 mod start;
+mod wait_for_cluster;
 
 use std::ffi::OsString;
 use std::fmt;

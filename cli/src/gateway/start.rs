@@ -20,17 +20,18 @@ use roadstead_ui::WebInterface;
 use roadstead_upstream::{ReplaceableExchange, ReqwestExchange};
 use tokio_util::sync::CancellationToken;
 
-use super::cluster::{self, JoinCredentials, JoinError};
 use super::secrets::{self, SharedKey, SharedKeyError};
 use super::settings::ClusterSettings;
+use super::wait_for_cluster::{self, JoinCredentials, JoinError};
 use crate::directory::{AdminTokenError, AdminTokenSource, Directory, DirectoryError};
 use crate::settings::Settings;
 use crate::settings::cluster_options::ClusterOptions;
 use crate::startup::banner::Banner;
-use crate::startup::certificates::Certificates;
+use crate::startup::certificate_reload::Certificates;
 use crate::startup::configure::Configured;
-use crate::startup::gateway_config::{self, BlobsError};
+use crate::startup::gateway_config;
 use crate::startup::listen::{self, ListenError, Listeners};
+use crate::startup::open_buckets::{self, BlobsError};
 use crate::startup::probes::{SharedListener, StartingProbes};
 use crate::startup::{first_start, process_metrics};
 
@@ -95,9 +96,9 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         .with_cluster(&cluster.tls, ProcessRole::Gateway, cluster.identity.as_ref())
         .with_pulls(&settings, &exchange, &identities)
         .watch(telemetry.expiries(), stop.clone());
-    let checksum_keys = gateway_config::checksum_keys(&key.keyring);
-    let storage = gateway_config::blobs(&settings, blobs.clone(), &checksum_keys, &telemetry.meter()).await?;
-    let regions = gateway_config::regions(&settings, &cluster.region, &checksum_keys, &telemetry.meter())?;
+    let checksum_keys = open_buckets::checksum_keys(&key.keyring);
+    let storage = open_buckets::blobs(&settings, blobs.clone(), &checksum_keys, &telemetry.meter()).await?;
+    let regions = open_buckets::regions(&settings, &cluster.region, &checksum_keys, &telemetry.meter())?;
 
     let dialer = Dialer::new(cluster.identity.clone());
     let nodes = cluster.options.nodes.iter().map(ToString::to_string).collect();
@@ -111,7 +112,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let pulls = SharedListener::from(pulls);
     let admin = SharedListener::from(admin);
     let waiting = StartingListeners::serve([pulls.clone(), admin.clone()], settings.certificate.as_ref());
-    let joined = cluster::join(&*meta, &credentials, stop).await;
+    let joined = wait_for_cluster::join(&*meta, &credentials, stop).await;
     waiting.end().await;
     let Some(configured) = joined? else { return Ok(None) };
 

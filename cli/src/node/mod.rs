@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::directory;
 use crate::settings::Overrides;
-use crate::startup::certificates::Certificates;
+use crate::startup::certificate_reload::Certificates;
 use crate::startup::listen::{self, ListenError};
 use crate::startup::process::{self, ProcessError};
 use crate::startup::process_metrics;

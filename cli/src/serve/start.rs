@@ -24,10 +24,11 @@ use crate::directory::{
 };
 use crate::settings::Settings;
 use crate::startup::banner::Banner;
-use crate::startup::certificates::Certificates;
+use crate::startup::certificate_reload::Certificates;
 use crate::startup::configure::{self, ConfigureError, Configured};
-use crate::startup::gateway_config::{self, BlobsError, GatewayDirectories};
+use crate::startup::gateway_config::{self, GatewayDirectories};
 use crate::startup::listen::Listeners;
+use crate::startup::open_buckets::{self, BlobsError};
 use crate::startup::{first_start, process_metrics};
 
 /// Everything that is validated before the start.
@@ -91,9 +92,9 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let stored = meta.configuration(Consistency::Linearizable).await;
     let stored = stored.map_err(|error| explained(StartError::Configure(error.into())))?;
     let key = secret_key::obtain(&directory.secret_key(), settings.secret_key.as_ref(), &stored)?;
-    let checksum_keys = gateway_config::checksum_keys(&key.keyring);
+    let checksum_keys = open_buckets::checksum_keys(&key.keyring);
     // Opened before the first configuration is stored, because the start ends here if there is no such bucket.
-    let storage = gateway_config::blobs(&settings, directory.blobs(), &checksum_keys, &meter).await?;
+    let storage = open_buckets::blobs(&settings, directory.blobs(), &checksum_keys, &meter).await?;
     let Secured { configuration, token, warnings } =
         secure(&*meta, &stored, &key, &settings, &directory).await.map_err(explained)?;
     let anonymous_pull = settings.anonymous_pull_at(listeners.pulls_at);
@@ -106,7 +107,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         spool_dir: directory.spool(),
         audit_dir: directory.audit(),
     };
-    let regions = gateway_config::regions(&settings, &directories.region, &checksum_keys, &meter)?;
+    let regions = open_buckets::regions(&settings, &directories.region, &checksum_keys, &meter)?;
     let of_registry = Banner::of(first_start::first_registry(&configuration));
     let link = sign_in_link::create(&stored, &settings, listeners.pulls_at, &token.token);
     let banner = Banner {

@@ -15,6 +15,7 @@ mod secret_reference;
 mod storage;
 mod storage_options;
 pub(crate) mod tls;
+mod token_strength;
 pub(crate) mod upstreams;
 
 pub(crate) use options::PullOptions;
@@ -22,7 +23,8 @@ pub(crate) use options::PullOptions;
 pub(crate) use precedence::merged;
 pub(crate) use precedence::{FileError, Overrides, without_empty_variables, write_options};
 pub(crate) use pulls::{
-    ADMIN_TOKEN_VARIABLE, MetricsTokenError, RANDOM_TOKEN, RoleDefaults, SECRET_KEY_VARIABLE, Settings, SettingsError,
-    is_random_token, metrics_token, read_transport, resolve,
+    ADMIN_TOKEN_VARIABLE, MetricsTokenError, RoleDefaults, SECRET_KEY_VARIABLE, Settings, SettingsError, metrics_token,
+    read_transport, resolve,
 };
 pub(crate) use secret_reference::Variable;
+pub(crate) use token_strength::{RANDOM_TOKEN, is_random_token};

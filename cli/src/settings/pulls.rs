@@ -1,6 +1,5 @@
 //! Validates the options of a process that serves pulls, before anything is bound or written.
 
-use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
@@ -19,7 +18,6 @@ use roadstead_https::{Proxies, ProxyError};
 use roadstead_proto::configuration::identity_provider::{WebUrl, WebUrlError};
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::token::TOKEN_PREFIX;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::limits;
 use roadstead_upstream::transport::connection_settings::{Certificates, PemError, Transport};
@@ -32,6 +30,7 @@ use super::precedence::FileError;
 use super::secret_reference::Variable;
 use super::storage::{self, StorageSettings, StorageSettingsError};
 use super::tls::TlsError;
+use super::token_strength::{RANDOM_TOKEN, is_random_token};
 use super::upstreams::{self, InitialUpstream, UpstreamError};
 
 /// More prefetches never run.
@@ -39,9 +38,6 @@ const PREFETCH_MAX: usize = limits::PREFETCH_BUSY;
 
 pub(crate) const ADMIN_TOKEN_VARIABLE: &str = "ROADSTEAD_ADMIN_TOKEN";
 pub(crate) const SECRET_KEY_VARIABLE: &str = "ROADSTEAD_SECRET_KEY";
-
-/// What [`is_random_token`] accepts, for messages.
-pub(crate) const RANDOM_TOKEN: &str = "32 or more random hexadecimal digits (openssl rand -hex 32)";
 
 /// Validated settings of a process that serves pulls.
 #[derive(Debug, Clone)]
@@ -227,21 +223,6 @@ fn read_certificates(path: PathBuf) -> Result<Certificates, SettingsError> {
 
 fn admin_token(text: OsString) -> Result<Secret, SettingsError> {
     text.into_string().ok().map(Secret::new).filter(is_token).ok_or(SettingsError::AdminToken)
-}
-
-/// Whether a token has the form of a generated one, with 128 bits or more. Attempts to sign in are not limited, so a password
-/// that a person made up could be guessed.
-pub(crate) fn is_random_token(token: &Secret) -> bool {
-    let text = token.expose();
-    match text.strip_prefix(TOKEN_PREFIX) {
-        Some(rest) => rest.bytes().rev().take_while(u8::is_ascii_alphanumeric).count() >= 26,
-        // One in 10^8 random tokens has fewer different digits.
-        None => {
-            text.len() >= 32
-                && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-                && HashSet::<u8>::from_iter(text.bytes()).len() >= 8
-        }
-    }
 }
 
 /// Reads the token that `/metrics` requires.

@@ -16,10 +16,10 @@ use http::request::Parts;
 use http::{Extensions, HeaderValue, Request, Uri};
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
+use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
 use roadstead_api::endpoints::{Endpoint, Operation, PageFields, Parameter};
 use roadstead_base::http_server::{Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
-use roadstead_proto::limits;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -233,7 +233,7 @@ fn client_of(extensions: &Extensions) -> IpAddr {
 
 async fn signed_in(services: &Services, head: &Parts) -> Result<AuthenticatedPrincipal, ApiError> {
     let token = presented_token::presented(head).ok_or(ApiError::Unauthorized)?;
-    if services.common.snapshots.disconnected_for() > limits::MAX_DISCONNECTED_AUTH {
+    if is_disconnected_too_long(&services.common.snapshots) {
         return Err(ApiError::CutOff);
     }
     let snapshot = services.common.snapshots.current();

@@ -26,8 +26,8 @@ use roadstead_proto::image::name::Reference;
 use roadstead_records::statistics::UsageLog;
 
 use super::error::{PullError, RequestedContent};
-use super::hint::{fetch_error, image_name};
 use super::multipart::Multipart;
+use super::not_found_hint::{fetch_error, image_name};
 use super::range::{self, Selection};
 use super::redirect::{self, RedirectRequest};
 use super::request::{PullResponse, RequestHead};

@@ -7,6 +7,7 @@ use std::task::Poll;
 use http::request::Parts;
 use roadstead_access::authentication::challenge::{self, ChallengeReason, PublicUrl};
 use roadstead_access::authentication::error::AuthError;
+use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
 use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, OngoingPermit, Permit, PermitError, PullTarget};
 use roadstead_base::config::AnonymousPull;
@@ -16,14 +17,13 @@ use roadstead_base::oci::pull_path::{ApiBase, RepositoryAddress};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::limits;
 use roadstead_records::statistics::UsageLog;
 use tracing::{debug, warn};
 
 use super::error::PullError;
 use super::request::RequestHead;
+use super::requests_per_client::{UnfinishedRequests, address_key};
 use super::route::{Operation, Pull};
-use super::{UnfinishedRequests, address_key};
 
 /// Decides who may pull what. See `roadstead_access::authorization` for the rules.
 pub(crate) struct PullAuthorizer {
@@ -116,7 +116,7 @@ impl PullAuthorizer {
             },
         };
         match principal {
-            Ok(Principal::Authenticated(_)) if self.snapshots.disconnected_for() > limits::MAX_DISCONNECTED_AUTH => {
+            Ok(Principal::Authenticated(_)) if is_disconnected_too_long(&self.snapshots) => {
                 Err(AuthenticationFailure::Disconnected)
             }
             Ok(principal) => {

@@ -15,7 +15,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_records::statistics::UsageLog;
 
 use super::error::{PullError, RequestedContent};
-use super::hint::{fetch_error, hint, image_name};
+use super::not_found_hint::{fetch_error, hint, image_name};
 use super::range::{self, Selection};
 use super::request::PullResponse;
 use super::respond::{ResponseHead, not_modified, respond, unchanged};

@@ -3,19 +3,19 @@
 mod blob;
 mod credentials_check;
 mod error;
-mod hint;
 mod manifest;
 mod multipart;
+mod not_found_hint;
 pub mod range;
 mod redirect;
 mod referrers;
 mod request;
+mod requests_per_client;
 mod respond;
 pub mod route;
 mod story;
 mod tags;
 
-use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ use axum::body::Body;
 use axum::response::Response;
 use futures::future::maybe_done;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderName, HeaderValue};
 use roadstead_proto::image::name::Reference;
 use tracing::{Instrument as _, debug, info, info_span, warn};
 
@@ -33,6 +33,8 @@ pub(crate) use self::credentials_check::PullAuthorizer;
 use self::error::{PullError, render};
 use self::manifest::ManifestResponder;
 use self::request::{PullResponse, RequestHead};
+pub(crate) use self::requests_per_client::UnfinishedRequests;
+use self::requests_per_client::{address_key, client_key};
 use self::route::{Operation, Pull, PullRequest};
 use self::story::PullStory;
 use roadstead_access::authentication::Principal;
@@ -40,16 +42,15 @@ use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::{OngoingPermit, Permit};
 use roadstead_base::config::Redirects;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
 use roadstead_base::http_server::IncomingRequest;
-use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits, RequestSlots};
 use roadstead_base::metrics::{PullMetrics, RegistryMetrics};
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::shared_layers::SharedContent;
+use roadstead_records::audit::audited_requests::is_audited;
 use roadstead_records::audit::body::AuditedBody;
 use roadstead_records::audit::log::AuditLog;
 use roadstead_records::audit::record::{AuditedPull, PullOutcome};
@@ -58,11 +59,6 @@ use roadstead_records::statistics::UsageLog;
 use roadstead_records::story::StoryLog;
 
 const LOGGED_PATH_MAX: usize = 600;
-
-/// A request counts once more for each such part of its headers, which take memory while it waits.
-const HEADER_PART_BYTES: usize = 4 * 1024;
-/// Clients that can have all their unfinished requests at once. The others always get some too.
-const BUSY_CLIENTS: usize = 10;
 
 /// The registry that a response stands for, if the client named one (distribution specification, "Registry Proxying").
 const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
@@ -83,41 +79,6 @@ pub struct Puller {
     pub(crate) metrics: PullMetrics,
     pub(crate) registry_metrics: RegistryMetrics,
     pub(crate) redirects: Option<Redirects>,
-}
-
-/// Limits the unfinished requests of each client, except for those that are answered from memory at once.
-pub(crate) struct UnfinishedRequests {
-    signed_in: ConcurrencyLimits<ClientKey>,
-    /// Separate, because a client with many addresses can take all slots.
-    others: ConcurrencyLimits<ClientKey>,
-}
-
-impl UnfinishedRequests {
-    pub(crate) fn new(per_client: usize) -> Self {
-        let limits = || ConcurrencyLimits::new(per_client.saturating_mul(BUSY_CLIENTS), per_client);
-        Self { signed_in: limits(), others: limits() }
-    }
-
-    fn admit(&self, client: &ClientKey, is_signed_in: bool, headers: &HeaderMap) -> Result<RequestSlots, PullError> {
-        let limits = if is_signed_in { &self.signed_in } else { &self.others };
-        let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-        let slots = (0..=bytes / HEADER_PART_BYTES).map(|_| limits.try_take(client));
-        slots.collect::<Option<_>>().ok_or(PullError::TooManyRequests)
-    }
-}
-
-fn client_key(principal: Option<&Principal>, address: IpAddr) -> ClientKey {
-    match principal {
-        Some(Principal::Authenticated(principal)) => {
-            let name = principal.name();
-            ClientKey::Account(principal.group, name.kind, name.account.into())
-        }
-        Some(Principal::Anonymous) | None => address_key(address),
-    }
-}
-
-fn address_key(address: IpAddr) -> ClientKey {
-    ClientKey::Address(ClientNetwork::from(address).into())
 }
 
 impl Puller {
@@ -215,7 +176,7 @@ impl Puller {
     fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
         let PullResponse { response, cache, upstream, is_image, cause, refusal, redirected_bytes } = response;
         let status = response.status().as_u16();
-        let Some(pull) = pull.filter(|pull| AuditLog::records(pull, status)) else { return response };
+        let Some(pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
         let digest = response.headers().get(DOCKER_CONTENT_DIGEST).cloned();
         let outcome =
             PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, redirected_bytes };

@@ -10,7 +10,7 @@ use roadstead_proto::image::media_type::OCI_INDEX;
 use roadstead_proto::image::name::Reference;
 
 use super::error::{PullError, RequestedContent};
-use super::hint::{fetch_error, image_name};
+use super::not_found_hint::{fetch_error, image_name};
 use super::request::PullResponse;
 use super::respond::list;
 

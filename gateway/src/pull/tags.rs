@@ -11,7 +11,7 @@ use roadstead_proto::image::namespace::Namespace;
 use serde::Serialize;
 
 use super::error::{PullError, RequestedContent};
-use super::hint::{fetch_error, hint};
+use super::not_found_hint::{fetch_error, hint};
 use super::request::PullResponse;
 use super::respond;
 use super::route::ListPage;

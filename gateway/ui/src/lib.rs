@@ -9,15 +9,17 @@ mod api;
 mod assets;
 mod browser;
 mod components;
+mod cross_site_forms;
 mod error;
 mod fields;
 mod format;
 mod layout;
 mod pages;
 mod progress;
-mod sealed_cookie;
 mod search_text;
+mod security_headers;
 mod serve;
+mod session_cookie;
 mod sign_in;
 mod visit;
 

@@ -7,11 +7,9 @@ use async_trait::async_trait;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::{Extension, Router};
-use http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ORIGIN, REFERRER_POLICY, SET_COOKIE, X_FRAME_OPTIONS,
-};
+use http::header::{CONTENT_TYPE, ORIGIN, SET_COOKIE};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use http::{Method, Request, StatusCode};
 use roadstead_api::{Caller, v1};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_gateway::Backend;
@@ -21,15 +19,13 @@ use tower::ServiceExt as _;
 
 use crate::api::{Api, InProcess};
 use crate::browser::{Browser, THEME, local_target};
+use crate::cross_site_forms::is_same_origin;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::sealed_cookie::SESSION;
+use crate::session_cookie::SESSION;
 use crate::sign_in::{self, SignInLink};
 use crate::visit::Visit;
-use crate::{assets, layout, pages};
-
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
-                      form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+use crate::{assets, layout, pages, security_headers};
 
 const NO_METADATA: &str =
     "The session cannot be checked, because no metadata node answers. Run “roadstead cluster status”.";
@@ -144,22 +140,8 @@ impl WebInterface {
 impl RequestHandler for WebInterface {
     async fn answer(&self, request: IncomingRequest) -> Response {
         let mut response = self.respond(request).await;
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
-        headers.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
-        // With `no-referrer`, browsers would send `Origin: null`.
-        headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
-        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        security_headers::add(response.headers_mut());
         response
-    }
-}
-
-/// The protection against cross-site request forgery. Scripts can set neither header. Browsers send `Sec-Fetch-Site` only over TLS
-/// and to loopback addresses, and `Origin` with every form.
-fn is_same_origin(headers: &HeaderMap, base_url: &str) -> bool {
-    match headers.get("sec-fetch-site") {
-        Some(site) => site == "same-origin",
-        None => headers.get(ORIGIN).is_some_and(|origin| origin == base_url),
     }
 }
 
@@ -187,25 +169,4 @@ async fn set_theme(Extension(browser): Extension<Arc<Browser>>) -> Response {
     let theme = Some(browser.form.text("theme")).filter(|theme| ["light", "dark"].contains(theme));
     let cookie = browser.set_cookie(THEME, theme.unwrap_or_default(), THEME_LIFETIME);
     ([(SET_COOKIE, cookie)], Redirect::to(local_target(browser.form.text("next")))).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_forms_of_the_same_origin_are_accepted() {
-        for (sent, expected) in [
-            (&[("sec-fetch-site", "same-origin")][..], true),
-            (&[("origin", "http://cache.example")], true),
-            (&[("sec-fetch-site", "same-site"), ("origin", "http://cache.example")], false),
-            (&[("sec-fetch-site", "cross-site")], false),
-            (&[("origin", "http://cache.example:81")], false),
-            (&[("origin", "null")], false),
-            (&[], false),
-        ] {
-            let headers = sent.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
-            assert_eq!(is_same_origin(&headers, "http://cache.example"), expected, "{sent:?}");
-        }
-    }
 }

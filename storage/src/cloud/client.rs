@@ -17,7 +17,7 @@ use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use super::breaker::Breaker;
 use super::ca_file::{CaFile, Connector};
-use super::transport::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
+use super::timeouts::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
 use crate::config::{Azure, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::object::Bucket;
 
@@ -210,7 +210,7 @@ fn azure(
     builder.build().map_err(ClientError::Settings)
 }
 
-/// The time limits of requests are in `transport`.
+/// The time limits of requests are in `timeouts`.
 fn options(cloud: &Cloud) -> ClientOptions {
     ClientOptions::new()
         .with_allow_http(cloud.allow_http)

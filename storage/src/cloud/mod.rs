@@ -8,4 +8,4 @@ pub mod ca_file;
 pub mod capabilities;
 pub(crate) mod client;
 mod http;
-mod transport;
+mod timeouts;

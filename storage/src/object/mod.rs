@@ -3,6 +3,7 @@
 //! [`ObjectTier`] opens the store and implements [`crate::blob::BlobStore`]. Each operation has a file of its own. The files of the audit
 //! log are stored beside the objects, as [`Segments`].
 
+mod audit_log_segments;
 mod blocks;
 mod buffer_pool;
 mod cloud_error;
@@ -12,7 +13,6 @@ mod list;
 mod local;
 mod one_writer_per_key;
 mod read;
-mod segments;
 mod shared_state;
 mod stored_checksums;
 mod tier;
@@ -20,9 +20,9 @@ mod upload;
 mod write;
 
 pub use crate::key::SegmentName;
+pub use audit_log_segments::{Segment, SegmentError, Segments};
 pub(crate) use error::{advised, without_object};
 pub use local::LocalError;
-pub use segments::{Segment, SegmentError, Segments};
 pub use shared_state::{BackendError, Options};
 pub(crate) use tier::Bucket;
 pub use tier::ObjectTier;

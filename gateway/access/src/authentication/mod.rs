@@ -13,6 +13,7 @@ pub mod error;
 pub mod first_signing_key;
 pub mod jwt;
 pub mod scope;
+pub mod tokens_without_nodes;
 
 use roadstead_api::PrincipalLine;
 use std::net::IpAddr;

@@ -29,7 +29,7 @@ use url::{Url, form_urlencoded};
 
 use super::claims::{self, Claims};
 use super::discovery::Discovery;
-use super::oidc::{IdTokenError, IdTokens};
+use super::oidc_id_tokens::{IdTokenError, IdTokens};
 use super::request::{self, ProviderError, ProviderErrorKind};
 use crate::authentication::jwt::{Admission, JwtGrant, Subject};
 

@@ -7,14 +7,14 @@ mod gitlab;
 pub(crate) mod job;
 mod jwks;
 mod keys;
-mod oidc;
+mod oidc_id_tokens;
 mod request;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use gitlab::GitLabJobs;
-use oidc::IdTokens;
+use oidc_id_tokens::IdTokens;
 use roadstead_base::config::OidcClient;
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::metadata::snapshot::Snapshot;

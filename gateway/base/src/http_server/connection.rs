@@ -25,8 +25,8 @@ use roadstead_proto::records::story::search_terms::is_request_id;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tracing::debug;
 
-use super::handshake::{Established, ListenerTransport, tcp_of};
 use super::request::{Authorized, IncomingRequest, RequestHandler};
+use super::tls_and_proxy_protocol::{Established, ListenerTransport, tcp_of};
 use super::unread_answers::{AnswerBudgets, HasOwnBudget, UnreadFrame};
 use crate::headers::client_address::OverTls;
 use crate::limits::concurrency::RequestSlots;

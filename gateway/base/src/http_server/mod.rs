@@ -3,10 +3,10 @@
 //! The time after which a connection is idle is `CONNECTION_IDLE` in `roadstead_proto::limits`.
 
 mod connection;
-mod handshake;
-mod idle;
+mod idle_connections;
 mod request;
 pub mod request_body;
+mod tls_and_proxy_protocol;
 mod unread_answers;
 
 use std::io;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use connection::{ClientConnection, CloseMode};
 use futures::future::BoxFuture;
-use idle::OpenConnections;
+use idle_connections::OpenConnections;
 use roadstead_proto::limits;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -26,8 +26,8 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use crate::metrics::load::Load;
-pub use handshake::{ListenerTransport, ServerCertificate};
 pub use request::{Authorized, IncomingRequest, RequestHandler};
+pub use tls_and_proxy_protocol::{ListenerTransport, ServerCertificate};
 use unread_answers::AnswerBudgets;
 pub use unread_answers::HasOwnBudget;
 

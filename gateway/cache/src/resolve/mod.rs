@@ -8,6 +8,7 @@ mod freshness;
 mod higher_upstreams;
 mod refresh_ahead;
 mod result;
+mod stale_if_error;
 mod tag;
 mod tag_request;
 mod upstream_lookup;

@@ -1,4 +1,4 @@
-//! Looks up a tag at the upstreams of a registry, and decides when its cached copy is the answer instead.
+//! Looks up a tag at the upstreams of a registry. `stale_if_error` decides when its cached copy is the answer instead.
 //!
 //! A request that has a stale copy waits for the lookup, but does not run it. The lookup is a task with its own, longer deadline.
 //! Under the deadline of the request, an upstream that needs three seconds would never be heard.
@@ -12,18 +12,17 @@ use roadstead_base::single_flight::SingleFlight;
 use roadstead_proto::cache::entry::Absence;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::requests::deadline::Deadline;
-use tracing::warn;
 
-use super::freshness::{CachedCopies, CachedCopy, TagState};
-use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
-use super::tag_request::{TagRequest, TagResult};
+use super::freshness::{CachedCopies, TagState};
+use super::result::{LookupKey, ResolveResult, joined_result};
+use super::stale_if_error::{is_outage, serve_stale, with_own_copy};
+use super::tag_request::TagRequest;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::entry_of;
-use crate::fetch::next_upstream::{NamedBy, ask_in_order, may_be_skipped, unless_fetched_before};
+use crate::fetch::next_upstream::{NamedBy, ask_in_order, may_be_skipped};
 
 /// Looks up tags at the upstreams. A gateway runs one lookup per tag at a time.
 pub(super) struct UpstreamLookups {
@@ -110,44 +109,4 @@ async fn look_up(first: TagRequest<'_>, deadline: &Deadline) -> ResolveResult {
         },
         found => found,
     }
-}
-
-/// If the cached copy came from the upstream, it is the answer to a fault, and for some time to "not here": the next upstream may
-/// have another image of the name.
-async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) -> TagResult {
-    let TagRequest { copies, permit, state, position, .. } = request;
-    let upstream @ (view, cached) = &state.upstreams[position];
-    let failure = match answer {
-        Ok(UpstreamAnswer::NotHere(miss)) => Ok(miss),
-        Err(error) if is_outage(&error) => Err(error),
-        answer => return answer,
-    };
-    if cached.entry().is_some()
-        && let Some(copy) = copies.usable_copy(permit, state).await
-        && copy.view.upstream.id == view.upstream.id
-    {
-        return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
-    }
-    let was_fetched = async {
-        if cached.entry().is_none() {
-            copies.metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Local).await?;
-        }
-        Ok(cached.entry().is_some())
-    };
-    unless_fetched_before(&permit.registry().upstreams, position, failure?, was_fetched).await
-}
-
-/// Serves a copy after an error, or after its upstream has answered "not here".
-fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, error: Option<&FetchError>) -> Resolved {
-    let cause = if error.is_some() { "the upstream lookup of a tag failed" } else { "a tag no longer exists upstream" };
-    warn!(
-        registry = %request.permit.registry().label, repository = %request.permit.repository(), tag = %request.state.tag,
-        upstream = %copy.view.label, error = error.map(FetchError::detail), "{cause}; its cached copy is served"
-    );
-    copy.stale(&request.state.tag, error.map_or("not-found", FetchError::reason), request.copies.clock.now())
-}
-
-/// Whether an error says nothing about the image, so that a cached copy may be served.
-fn is_outage(error: &FetchError) -> bool {
-    error.denial().is_none() && !matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. })
 }

@@ -38,6 +38,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::audited_requests::is_audited;
 use super::body::AuditedBody;
 use super::log::AuditLog;
 use super::read::{AuditFilter, AuditPage, AuditReader, AuditSearch};
@@ -326,7 +327,7 @@ fn only_pulls_are_recorded() {
         (blob(Method::GET), 206, true),
         (blob(Method::HEAD), 200, false),
     ] {
-        assert_eq!(AuditLog::records(&pull, status), is_recorded, "{pull:?} {status}");
+        assert_eq!(is_audited(&pull, status), is_recorded, "{pull:?} {status}");
     }
 }
 

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use http::Method;
 use roadstead_access::authentication::Principal;
 use roadstead_base::metrics::AuditMetrics;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use tokio::sync::mpsc;
@@ -55,18 +53,6 @@ impl AuditLog {
     pub(super) fn new(clock: Arc<dyn Clock>, metrics: AuditMetrics) -> (Self, mpsc::Receiver<AuditEvent>) {
         let (events, records) = mpsc::channel(limits::AUDIT_QUEUE);
         (Self { events, clock, metrics }, records)
-    }
-
-    /// Whether a request is recorded as a pull. An authentication challenge is not: the client has not begun to pull.
-    /// Neither is a HEAD of a blob, or of a manifest by digest. A HEAD of a tag is recorded, since containerd resolves
-    /// the tag with it.
-    pub fn records(pull: &AuditedPull, status: u16) -> bool {
-        let is_pull = match (&pull.reference, pull.operation) {
-            _ if pull.method == Method::GET => true,
-            (Reference::Tag(_), "manifest") => true,
-            _ => false,
-        };
-        is_pull && status != 401
     }
 
     /// Records the end of a pull. `bytes` were sent since its previous record.

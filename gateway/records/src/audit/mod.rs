@@ -11,6 +11,7 @@
 //! minute, if the object store is available. Records are dropped and counted if they arrive faster than they can be
 //! written, or if the object store is unavailable for so long that the spool is full.
 
+pub mod audited_requests;
 pub mod body;
 pub mod log;
 pub mod read;

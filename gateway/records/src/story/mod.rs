@@ -9,8 +9,8 @@
 //! later, also after its own gateway has ended. They have a fixed space, and each gateway a fixed rate of writes, so that failing
 //! clients cannot overload the nodes.
 
-mod running;
+mod slow_or_failed_requests;
 mod store;
 
-pub use running::{RunningStory, StoryRequest, trace_parent};
+pub use slow_or_failed_requests::{RunningStory, StoryRequest, trace_parent};
 pub use store::StoryLog;

@@ -4,7 +4,7 @@ mod adoption;
 mod audit;
 mod cluster;
 mod images;
-mod keys;
+mod keyboard_shortcuts;
 mod live;
 mod overview;
 mod registries;
@@ -30,5 +30,5 @@ pub fn routes(backend: &Backend) -> Router {
         .merge(cluster::routes())
         .merge(adoption::routes())
         .merge(settings::routes())
-        .merge(keys::routes())
+        .merge(keyboard_shortcuts::routes())
 }

@@ -26,7 +26,7 @@ use crate::components::Command;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::layout;
-use crate::sealed_cookie::SESSION;
+use crate::session_cookie::SESSION;
 use crate::visit::Visit;
 
 pub const PATH: &str = "/ui/sign-in";

@@ -17,7 +17,7 @@ use crate::browser::Browser;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::layout;
-use crate::sealed_cookie::{ATTEMPT, Unsealed};
+use crate::session_cookie::{ATTEMPT, Unsealed};
 
 /// A link leads here. The policy `form-action 'self'` would block the redirect after a form.
 pub const PATH: &str = "/ui/sign-in/oidc";

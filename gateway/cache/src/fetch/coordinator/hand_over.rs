@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamMiss;
 use tracing::{info, warn};
 
@@ -10,8 +9,6 @@ use super::state::{Coordination, State};
 use crate::fetch::in_flight::error::DownloadError;
 use crate::fetch::in_flight::{Download, DownloadState};
 
-/// How often the progress of a download is compared within the time after which it counts as stalled.
-const STALL_CHECKS: u32 = 6;
 /// Pause after releasing a lease, so that another gateway can acquire it. The others are notified of the release at once.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
 /// Most changes of the leader without progress. If the third leader gets nothing either, the cause is the upstream. That leader
@@ -96,24 +93,6 @@ impl Interruption {
             }
         }
         State::Ended
-    }
-}
-
-/// Completes when other gateways have waited in vain for `limit`, and may have a better connection to the upstream. They first get
-/// all that has arrived, so that the upstream does not send it again.
-pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit: Duration, changes: &LeaderChanges) {
-    let mut last = None;
-    let mut checks = 0;
-    loop {
-        download.followed().await;
-        let progress = download.transferred();
-        // An unbacked spool waits for its readers. A rate limit applies to all gateways.
-        let is_waiting = download.spool().is_unbacked() || client.is_rate_limited(&download.target().view);
-        checks = if last.replace(progress) == Some(progress) && !is_waiting { checks + 1 } else { 0 };
-        if checks >= STALL_CHECKS && changes.allows_another(progress.0) {
-            return;
-        }
-        tokio::time::sleep(limit / STALL_CHECKS).await;
     }
 }
 

@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::acquire_lease::lease_key;
-use super::hand_over::{Interruption, LeaderChanges, stalled};
+use super::hand_over::{Interruption, LeaderChanges};
+use super::stalled_download::stalled;
 use super::state::{Coordination, State};
 use crate::cluster::leases::{HeldLease, Session};
 use crate::fetch::content_access::ContentAccessChecker;

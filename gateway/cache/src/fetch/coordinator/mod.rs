@@ -16,6 +16,7 @@ mod follow;
 mod hand_over;
 mod lead;
 mod read_from_store;
+mod stalled_download;
 mod state;
 
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! Manifests: small, opaque documents. They are fetched whole and cached in memory under a separate budget.
 
-mod first_serve;
+mod prefetch_trigger;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use sha1::Digest as _;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-pub use self::first_serve::FirstServe;
+pub use self::prefetch_trigger::FirstServe;
 use super::error::{FetchError, upstream_fault};
 use super::other_regions::Regions;
 use super::record::{RecordTarget, Recorder, UnstoredManifest};

@@ -9,7 +9,7 @@
 //! A failed prefetch fails no pull and is not retried, because a client that needs the blob requests it. Prefetching
 //! pauses while an upstream fails or results cannot be stored.
 
-mod plan;
+mod select_blobs;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use self::plan::PlannedBlob;
+use self::select_blobs::PlannedBlob;
 use super::blob_target::BlobTarget;
 use super::in_flight::error::DownloadError;
 use super::in_flight::{Download, DownloadState};
@@ -132,7 +132,7 @@ impl Prefetcher {
         let Some(view) = permit.registry().upstream(upstream) else { return };
         let permit = permit.at(view);
         let since = self.clock.monotonic();
-        for blob in plan::plan(manifest) {
+        for blob in select_blobs::plan(manifest) {
             let Some(place) = self.queue.try_take(&view.pulling_group()) else {
                 self.count("full");
                 continue;

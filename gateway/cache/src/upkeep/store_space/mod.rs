@@ -8,9 +8,9 @@
 //! `roadstead_state::stored::objects` decides when an object is retired, and `roadstead_state::stored::eviction` which one is evicted next.
 //! [`crate::stored_objects`] counts reads.
 
-mod audit_log;
-mod limit;
-mod owner;
+mod audit_log_size_limit;
+mod bucket_owner;
+mod eviction_thresholds;
 mod scrub_and_gc;
 
 use std::collections::{BTreeSet, HashSet};
@@ -41,8 +41,8 @@ use tracing::{debug, error, info, warn};
 
 use crate::cluster::leases::Session;
 use crate::stored_objects::StoredObjects;
-pub use limit::Marks;
-pub use owner::OwnerError;
+pub use bucket_owner::OwnerError;
+pub use eviction_thresholds::Marks;
 pub use scrub_and_gc::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
 
 /// How often at least each gateway reads the list of retired objects. It is one small read of the nearest node.
@@ -254,7 +254,7 @@ impl SpaceManager {
     async fn owns_store(&self, progress: &mut KeeperProgress) -> bool {
         if progress.next_owner_check.is_none_or(|at| Instant::now() >= at) {
             progress.next_owner_check = Some(Instant::now() + OWNER_CHECK_EVERY);
-            match owner::check(&*self.meta, &*self.store, self.session.region()).await {
+            match bucket_owner::check(&*self.meta, &*self.store, self.session.region()).await {
                 Ok(()) => progress.has_other_owner = false,
                 Err(error @ OwnerError::Other { .. }) => {
                     error!("{error}");

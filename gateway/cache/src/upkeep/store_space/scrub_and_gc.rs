@@ -24,7 +24,7 @@ use roadstead_storage::error::StorageError;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::owner::{self, OwnerError};
+use super::bucket_owner::{self, OwnerError};
 use crate::warm_up::WarmUp;
 
 /// Objects that are looked up together.
@@ -83,7 +83,7 @@ impl Scrubber {
         report: impl Fn(ListedObjects) + Send + Sync,
     ) -> Result<ListedObjects, ScrubError> {
         if delete {
-            owner::check(&*self.meta, &*self.store, &self.region).await?;
+            bucket_owner::check(&*self.meta, &*self.store, &self.region).await?;
         }
         // The times of the objects are those of the store's clock. A bucket that takes no writes can still be listed.
         // While the own clock is known to be wrong, no object counts as old.

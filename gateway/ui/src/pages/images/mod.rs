@@ -1,9 +1,9 @@
 //! Cached images.
 
-mod changes;
 mod forecast;
 mod image;
 mod list;
+mod purge_and_download;
 
 use axum::Router;
 use axum::routing::get;
@@ -14,8 +14,8 @@ use crate::visit::Visit;
 
 pub fn routes() -> Router {
     Router::new()
-        .route("/ui/images", get(list::show).post(changes::change_chosen))
-        .route("/ui/images/{*name}", get(image::show).post(changes::download_one))
+        .route("/ui/images", get(list::show).post(purge_and_download::change_chosen))
+        .route("/ui/images/{*name}", get(image::show).post(purge_and_download::download_one))
 }
 
 /// The first `most` cached images of a repository, which several upstreams may have delivered.

@@ -144,5 +144,5 @@ impl Body for LimitedBody {
 }
 
 #[cfg(test)]
-#[path = "transport_tests.rs"]
+#[path = "timeouts_tests.rs"]
 mod tests;

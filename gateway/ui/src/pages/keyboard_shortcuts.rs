@@ -1,4 +1,4 @@
-//! The keys that the pages know.
+//! The page that lists the keyboard shortcuts.
 
 use askama::Template;
 use axum::Router;
@@ -11,5 +11,5 @@ pub fn routes() -> Router {
 }
 
 #[derive(Template)]
-#[template(path = "keys.html")]
+#[template(path = "keyboard_shortcuts.html")]
 struct Keys;

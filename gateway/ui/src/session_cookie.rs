@@ -1,4 +1,5 @@
-//! Cookies that are encrypted with the key of the cluster: every gateway can read them, and no browser can.
+//! The cookies of a session and of a sign-in attempt, and how long they last. They are encrypted with the key of the cluster:
+//! every gateway can read them, and no browser can.
 
 use std::time::Duration;
 

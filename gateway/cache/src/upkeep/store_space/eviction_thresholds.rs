@@ -9,9 +9,7 @@ const HIGH_MARK: u64 = 92;
 /// size, and with this value 4 %.
 const LOW_MARK: u64 = 89;
 /// Share of a volume that may be in use if there is no budget, in percent: the value of the kubelet.
-const VOLUME_IN_USE: u64 = 85;
-/// Share of the audit log in percent: what images leave free, because no layers are stored above 95 %.
-const AUDIT_PART: u64 = 5;
+pub(super) const VOLUME_IN_USE: u64 = 85;
 
 /// Sizes of an object store at which something happens, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,18 +22,8 @@ pub struct Marks {
     pub low: u64,
 }
 
-fn percent(bytes: u64, percent: u64) -> u64 {
+pub(super) fn percent(bytes: u64, percent: u64) -> u64 {
     (u128::from(bytes) * u128::from(percent) / 100) as u64
-}
-
-/// What the audit log may take of a budget.
-pub fn audit_limit_of_budget(budget: u64) -> u64 {
-    percent(budget, AUDIT_PART)
-}
-
-/// What the audit log may take of a volume. Other files make no difference, so that they do not displace records.
-pub fn audit_limit_of_volume(volume: Volume) -> u64 {
-    audit_limit_of_budget(percent(volume.total, VOLUME_IN_USE))
 }
 
 impl Marks {

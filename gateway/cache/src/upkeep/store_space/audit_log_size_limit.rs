@@ -5,17 +5,29 @@ use std::time::Duration;
 use roadstead_base::config::StorageLimit;
 use roadstead_proto::day::Day;
 use roadstead_records::audit::{AUDIT_MAX_BYTES, StoredDays};
-use roadstead_storage::free_space::volume_of;
+use roadstead_storage::free_space::{Volume, volume_of};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::limit::{audit_limit_of_budget, audit_limit_of_volume};
-use super::{SpaceManager, owner};
+use super::eviction_thresholds::{VOLUME_IN_USE, percent};
+use super::{SpaceManager, bucket_owner};
 
+/// Share of the audit log in percent: what images leave free, because no layers are stored above 95 %.
+const AUDIT_PART: u64 = 5;
 /// How often the size of the log is checked. Its records of a day have a limit of their own.
 const CHECK_EVERY: Duration = Duration::from_secs(600);
 /// Until the gateways of the region are known, and whether a day has ended.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
+
+/// What the audit log may take of a budget.
+fn audit_limit_of_budget(budget: u64) -> u64 {
+    percent(budget, AUDIT_PART)
+}
+
+/// What the audit log may take of a volume. Other files make no difference, so that they do not displace records.
+fn audit_limit_of_volume(volume: Volume) -> u64 {
+    audit_limit_of_budget(percent(volume.total, VOLUME_IN_USE))
+}
 
 impl SpaceManager {
     /// Sets the limit of the audit log, and deletes the oldest records beyond it.
@@ -25,7 +37,7 @@ impl SpaceManager {
             let members = self.session.region_members();
             self.audit.space.set_limit(self.audit_limit(), members.len());
             if self.session.has_oldest_session(&members)
-                && owner::check(&*self.meta, &*self.store, self.session.region()).await.is_ok()
+                && bucket_owner::check(&*self.meta, &*self.store, self.session.region()).await.is_ok()
                 && let Err(error) = self.audit.apply(&mut days).await
             {
                 debug!(%error, "the size of the audit log could not be checked");

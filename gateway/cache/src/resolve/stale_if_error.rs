@@ -1,0 +1,51 @@
+//! When the cached copy of a tag is served because its upstream fails, or no longer has the tag.
+
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_upstream::error::UpstreamAnswer;
+use tracing::warn;
+
+use super::freshness::CachedCopy;
+use super::result::Resolved;
+use super::tag_request::{TagRequest, TagResult};
+use crate::fetch::error::FetchError;
+use crate::fetch::next_upstream::unless_fetched_before;
+
+/// If the cached copy came from the upstream, it is the answer to a fault, and for some time to "not here": the next upstream may
+/// have another image of the name.
+pub(super) async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) -> TagResult {
+    let TagRequest { copies, permit, state, position, .. } = request;
+    let upstream @ (view, cached) = &state.upstreams[position];
+    let failure = match answer {
+        Ok(UpstreamAnswer::NotHere(miss)) => Ok(miss),
+        Err(error) if is_outage(&error) => Err(error),
+        answer => return answer,
+    };
+    if cached.entry().is_some()
+        && let Some(copy) = copies.usable_copy(permit, state).await
+        && copy.view.upstream.id == view.upstream.id
+    {
+        return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
+    }
+    let was_fetched = async {
+        if cached.entry().is_none() {
+            copies.metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Local).await?;
+        }
+        Ok(cached.entry().is_some())
+    };
+    unless_fetched_before(&permit.registry().upstreams, position, failure?, was_fetched).await
+}
+
+/// Serves a copy after an error, or after its upstream has answered "not here".
+pub(super) fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, error: Option<&FetchError>) -> Resolved {
+    let cause = if error.is_some() { "the upstream lookup of a tag failed" } else { "a tag no longer exists upstream" };
+    warn!(
+        registry = %request.permit.registry().label, repository = %request.permit.repository(), tag = %request.state.tag,
+        upstream = %copy.view.label, error = error.map(FetchError::detail), "{cause}; its cached copy is served"
+    );
+    copy.stale(&request.state.tag, error.map_or("not-found", FetchError::reason), request.copies.clock.now())
+}
+
+/// Whether an error says nothing about the image, so that a cached copy may be served.
+pub(super) fn is_outage(error: &FetchError) -> bool {
+    error.denial().is_none() && !matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. })
+}

@@ -1,0 +1,55 @@
+//! Limits how many unfinished requests a client may have, and decides what counts as one client: an account or an address.
+
+use std::net::IpAddr;
+
+use http::HeaderMap;
+use roadstead_access::authentication::Principal;
+use roadstead_base::headers::client_address::ClientNetwork;
+use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits, RequestSlots};
+
+use super::error::PullError;
+
+/// A request counts once more for each such part of its headers, which take memory while it waits.
+const HEADER_PART_BYTES: usize = 4 * 1024;
+/// Clients that can have all their unfinished requests at once. The others always get some too.
+const BUSY_CLIENTS: usize = 10;
+
+/// Limits the unfinished requests of each client, except for those that are answered from memory at once.
+pub(crate) struct UnfinishedRequests {
+    signed_in: ConcurrencyLimits<ClientKey>,
+    /// Separate, because a client with many addresses can take all slots.
+    others: ConcurrencyLimits<ClientKey>,
+}
+
+impl UnfinishedRequests {
+    pub(crate) fn new(per_client: usize) -> Self {
+        let limits = || ConcurrencyLimits::new(per_client.saturating_mul(BUSY_CLIENTS), per_client);
+        Self { signed_in: limits(), others: limits() }
+    }
+
+    pub(super) fn admit(
+        &self,
+        client: &ClientKey,
+        is_signed_in: bool,
+        headers: &HeaderMap,
+    ) -> Result<RequestSlots, PullError> {
+        let limits = if is_signed_in { &self.signed_in } else { &self.others };
+        let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let slots = (0..=bytes / HEADER_PART_BYTES).map(|_| limits.try_take(client));
+        slots.collect::<Option<_>>().ok_or(PullError::TooManyRequests)
+    }
+}
+
+pub(super) fn client_key(principal: Option<&Principal>, address: IpAddr) -> ClientKey {
+    match principal {
+        Some(Principal::Authenticated(principal)) => {
+            let name = principal.name();
+            ClientKey::Account(principal.group, name.kind, name.account.into())
+        }
+        Some(Principal::Anonymous) | None => address_key(address),
+    }
+}
+
+pub(super) fn address_key(address: IpAddr) -> ClientKey {
+    ClientKey::Address(ClientNetwork::from(address).into())
+}
