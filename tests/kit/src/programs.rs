@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// Variables with these beginnings would make a test depend on the user's environment.
-const REMOVED_VARIABLES: [&str; 10] = [
+const REMOVED_VARIABLES: [&str; 11] = [
     "ROADSTEAD_",
     "RUST_LOG",
     "HTTP_PROXY",
@@ -17,6 +17,7 @@ const REMOVED_VARIABLES: [&str; 10] = [
     "DOCKER_",
     "REGISTRY_",
     "AWS_",
+    "TF_",
 ];
 
 /// A path in the repository.

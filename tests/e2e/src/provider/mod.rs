@@ -68,7 +68,9 @@ impl World {
     }
 
     fn list(&self, collection: &str) -> Vec<Value> {
-        serde_json::from_value(self.get(&format!("/api/v1/{collection}?per_page=100"))).unwrap()
+        let has_pages = !["identity_providers", "claim_rules"].contains(&collection);
+        let query = if has_pages { "?per_page=100" } else { "" };
+        serde_json::from_value(self.get(&format!("/api/v1/{collection}{query}"))).unwrap()
     }
 
     /// The newest object with this name.
