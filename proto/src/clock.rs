@@ -54,15 +54,38 @@ impl ClockReading {
 }
 
 #[cfg(any(test, feature = "test-util"))]
-pub use manual::ManualClock;
+pub use for_tests::{ManualClock, RuntimeClock};
 
 #[cfg(any(test, feature = "test-util"))]
-mod manual {
+mod for_tests {
     use std::sync::atomic::Ordering::SeqCst;
     use std::sync::atomic::{AtomicI64, AtomicU64};
     use std::time::Duration;
 
     use super::{Clock, Monotonic, Timestamp};
+
+    /// Follows the clock of tokio, which a test may pause. [`super::SystemClock`] would keep the real time.
+    #[derive(Debug)]
+    pub struct RuntimeClock {
+        start: Timestamp,
+        started: tokio::time::Instant,
+    }
+
+    impl RuntimeClock {
+        pub fn at(start: Timestamp) -> Self {
+            Self { start, started: tokio::time::Instant::now() }
+        }
+    }
+
+    impl Clock for RuntimeClock {
+        fn now(&self) -> Timestamp {
+            self.start.after(self.started.elapsed())
+        }
+
+        fn monotonic(&self) -> Monotonic {
+            Monotonic::START.after(self.started.elapsed())
+        }
+    }
 
     /// A clock that tests advance manually, and can set wrong.
     #[derive(Debug)]

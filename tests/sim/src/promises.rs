@@ -18,18 +18,17 @@ use roadstead_base::http_server::Listener;
 use roadstead_gateway::Gateway;
 use roadstead_model::{ADMIN_TOKEN, Cluster, GATEWAYS, History, Plan, World, play};
 use roadstead_node::testing::pipes::{Incoming, Pipes};
-use roadstead_proto::clock::Clock;
+use roadstead_proto::clock::RuntimeClock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Bootstrap, Command, PutToken};
-use roadstead_proto::time::{Monotonic, Timestamp};
+use roadstead_proto::time::Timestamp;
 use roadstead_rpc::{Connect, Connection, Dialer};
 use roadstead_state::memory::InMemoryMeta;
 use roadstead_storage::testing::faulty::FaultyStore;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::BEGINNING_MS;
@@ -49,7 +48,7 @@ pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     runtime.block_on(async {
         let plan = Plan::from_seed(seed);
-        let clock = Arc::new(RuntimeClock(Instant::now()));
+        let clock = Arc::new(RuntimeClock::at(Timestamp(BEGINNING_MS.unsigned_abs())));
         let cluster = Gateways {
             world: Arc::new(World::new(5000)),
             meta: Arc::new(InMemoryMeta::new(Arc::clone(&clock) as Arc<_>)),
@@ -119,19 +118,6 @@ impl Cluster for Gateways {
         let task = tokio::spawn(gateway.with_peers_through(peers).serve(public, admin, stop.clone()));
         self.running[number].replace(Some((stop, task)));
         Ok(())
-    }
-}
-
-#[derive(Debug)]
-struct RuntimeClock(Instant);
-
-impl Clock for RuntimeClock {
-    fn now(&self) -> Timestamp {
-        Timestamp(BEGINNING_MS.unsigned_abs()).after(self.0.elapsed())
-    }
-
-    fn monotonic(&self) -> Monotonic {
-        Monotonic::START.after(self.0.elapsed())
     }
 }
 

@@ -8,7 +8,7 @@ use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_node::testing::cluster::{address, next_poll};
 use roadstead_proto::cache::entry::{EntryRef, TagKey};
-use roadstead_proto::clock::SystemClock;
+use roadstead_proto::clock::{Clock as _, RuntimeClock, SystemClock};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::Reference;
@@ -282,7 +282,8 @@ async fn a_gateway_detects_nodes_without_a_quorum() {
     let client = nodes.client();
     purge(&client).await.unwrap();
     let keyring = Arc::new(Keyring::generate().unwrap());
-    let snapshots = Arc::new(Snapshots::load(Arc::new(client), keyring, Arc::new(SystemClock)).await.unwrap());
+    let clock = Arc::new(RuntimeClock::at(SystemClock.now()));
+    let snapshots = Arc::new(Snapshots::load(Arc::new(client), keyring, clock).await.unwrap());
     let stop = CancellationToken::new();
     let following = tokio::spawn(Arc::clone(&snapshots).watch(|_| {}, stop.clone()));
     let until = async |what: &str, holds: &dyn Fn(Duration) -> bool| {
