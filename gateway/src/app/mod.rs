@@ -158,6 +158,7 @@ impl Gateway {
         fetch.tasks.close();
         if tokio::time::timeout_at(deadline, fetch.tasks.wait()).await.is_err() {
             warn!("downloads are still running at the end of the drain timeout: they are aborted");
+            blobs.abort();
         }
         peers_stop.cancel();
         if let Some(peers) = peers

@@ -13,6 +13,7 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace::{self, Span, SpanKind};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::by_source::Circuit;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::blob_target::BlobTarget;
@@ -46,6 +47,7 @@ pub struct RunningDownloads {
     client: Arc<UpstreamClient>,
     metadata: Arc<MetadataCache>,
     tasks: TaskTracker,
+    aborted: CancellationToken,
 }
 
 /// A request that takes part in a download.
@@ -91,12 +93,25 @@ impl RunningDownloads {
         metadata: Arc<MetadataCache>,
         tasks: TaskTracker,
     ) -> Self {
-        Self { running: Mutex::default(), space, coordinator, client, metadata, tasks }
+        Self {
+            running: Mutex::default(),
+            space,
+            coordinator,
+            client,
+            metadata,
+            tasks,
+            aborted: CancellationToken::new(),
+        }
     }
 
     /// Prepares for the end of the process: prefetches are cancelled, client downloads run to their end.
     pub(super) fn drain(&self) {
         self.coordinator.draining().cancel();
+    }
+
+    /// Ends all downloads. One that outlived the session would open another, and take leases with it.
+    pub(super) fn abort(&self) {
+        self.aborted.cancel();
     }
 
     /// Waits until few enough downloads are running for a prefetch to start.
@@ -232,6 +247,7 @@ impl RunningDownloads {
             tokio::select! {
                 () = guard.downloads.coordinator.run(&guard.download, state) => {}
                 () = abandoned_prefetch => {}
+                () = guard.downloads.aborted.cancelled() => {}
             }
             span.end(guard.download.failure());
             if shared_by == SharedBy::Repository {

@@ -66,6 +66,11 @@ impl Blobs {
         self.downloads.drain();
     }
 
+    /// Ends the downloads that still run after the drain.
+    pub fn abort(&self) {
+        self.downloads.abort();
+    }
+
     /// Finds a source for the bytes of a digest, other than the objects that could not be read. The first one is replaced. After
     /// a second one the store itself fails, and the source is a download.
     pub async fn find(
