@@ -12,9 +12,19 @@ fn every_invariant_holds_in_a_short_run() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
+fn keeps_the_promises(seeds: &str) {
+    let arguments = ["--scenarios", "promises", "--seeds", seeds];
+    let output = Command::new(env!("CARGO_BIN_EXE_roadstead-sim")).args(arguments).output().expect("it starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
 #[test]
 fn the_promises_of_the_documentation_are_kept() {
-    let arguments = ["--scenarios", "promises", "--seeds", "0..10"];
-    let output = Command::new(env!("CARGO_BIN_EXE_roadstead-sim")).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    keeps_the_promises("0..10");
+}
+
+/// In this seed, a gateway stops while the upstream of its download fails.
+#[test]
+fn no_download_outlives_the_drain_of_its_gateway() {
+    keeps_the_promises("452..453");
 }

@@ -18,15 +18,19 @@ use http::{HeaderMap, StatusCode};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::metrics::UpstreamMetrics;
+use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::fleet::{RetryAfter, SourceStatus};
 use roadstead_proto::time::Monotonic;
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
+use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use super::circuit_breaker::{Admission, CircuitBreaker, RequestResult, counts_as_failure};
+use super::circuit_breaker::{Admission, BREAKER_PROBE_WAIT, CircuitBreaker, RequestResult, counts_as_failure};
 use super::last_failure::LastFailure;
 use super::rate_budget::RateLimitStatus;
 use crate::error::{UpstreamAnswer, UpstreamFault};
@@ -66,6 +70,7 @@ struct SourceHealth {
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
     last_failure: LastFailure,
+    blob_probe_ended: Arc<Notify>,
 }
 
 impl SourceHealth {
@@ -140,17 +145,46 @@ impl CircuitBreakers {
             }
             admission
         };
-        let admission = admission.inspect_err(|fault| {
-            self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
-        })?;
         Ok(RequestGuard {
             health,
             circuit,
-            admission: Some(admission),
+            admission: Some(admission?),
             upstream: view.upstream.id,
             label: Arc::clone(&view.label),
             metrics: self.metrics.clone(),
         })
+    }
+
+    /// Like [`Self::admit`], but a request for a blob waits up to [`BREAKER_PROBE_WAIT`] while another one probes. A client asks for
+    /// several layers at once, so the first pull after a pause would fail otherwise.
+    pub(crate) async fn admit_after_probe(
+        &self,
+        view: &UpstreamView,
+        circuit: Circuit,
+        subject: u64,
+        is_resume: bool,
+        clock: &dyn Clock,
+    ) -> Result<RequestGuard, UpstreamFault> {
+        let admit = || self.admit(view, circuit, subject, is_resume, clock.monotonic());
+        let until = Instant::now() + BREAKER_PROBE_WAIT;
+        loop {
+            let admitted = admit();
+            if admitted.is_ok() || circuit != Circuit::Blobs {
+                return admitted;
+            }
+            // The probe may have ended since the refusal.
+            let Some(ended) = self.blob_probe(view) else { return admit() };
+            if timeout_at(until, ended).await.is_err() {
+                return admitted;
+            }
+        }
+    }
+
+    /// The end of the probe, if a request for a blob probes now.
+    fn blob_probe(&self, view: &UpstreamView) -> Option<OwnedNotified> {
+        let health = self.sources.get(&key(view))?;
+        let locked = lock(&health);
+        locked.blobs.is_probing().then(|| Arc::clone(&locked.blob_probe_ended).notified_owned())
     }
 
     /// Whether the circuit breaker is closed.
@@ -161,7 +195,9 @@ impl CircuitBreakers {
     /// The fault with which a request would be refused now. The call does not count as a request.
     pub(crate) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> Option<UpstreamFault> {
         let health = self.sources.get(&key(view))?;
-        lock(&health).breaker(circuit).refusal(now)
+        let mut locked = lock(&health);
+        let would_wait = circuit == Circuit::Blobs && locked.blobs.is_probing();
+        locked.breaker(circuit).refusal(now).filter(|_| !would_wait)
     }
 
     /// Records the rate budget that a response reports.
@@ -333,6 +369,9 @@ impl RequestGuard {
             let after = breaker.level();
             if before != 0 && after == 0 {
                 locked.recovered_at = Some(now);
+            }
+            if !locked.blobs.is_probing() {
+                locked.blob_probe_ended.notify_waiters();
             }
             (before, after)
         };

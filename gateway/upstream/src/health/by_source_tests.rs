@@ -1,8 +1,12 @@
 //! Tests of the reports that gateways exchange.
 
+use std::pin::pin;
+
+use futures::poll;
 use http::HeaderValue;
 use proptest::prelude::*;
 use roadstead_base::metadata::snapshot::UpstreamCredentials;
+use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Epoch;
@@ -228,4 +232,25 @@ proptest! {
         let end = NOW.after(limits::BREAKER_RETRY_AFTER_MAX + STAGGER);
         prop_assert!(breakers.refusal(&view(), Circuit::Manifests, end).is_none());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_for_blobs_wait_for_the_result_of_a_probe() {
+    let breakers = breakers();
+    let view = view();
+    let clock = ManualClock::at(Timestamp(0));
+    let request = |blob| breakers.admit_after_probe(&view, Circuit::Blobs, blob, false, &clock);
+    request(0).await.unwrap().finish::<()>(&Err(UpstreamFault::RateLimited { retry_after: None }), clock.monotonic());
+    clock.advance(HOUR);
+
+    let abandoned = request(1).await.unwrap();
+    assert!(request(2).await.is_err(), "the wait is limited");
+    let mut second = pin!(request(2));
+    let mut third = pin!(request(3));
+    assert!(poll!(&mut second).is_pending() && poll!(&mut third).is_pending());
+    drop(abandoned);
+    let probe = second.await.unwrap();
+    assert!(poll!(&mut third).is_pending());
+    probe.finish(&Ok(UpstreamAnswer::Here(())), clock.monotonic());
+    assert!(third.await.is_ok());
 }

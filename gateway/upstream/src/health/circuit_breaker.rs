@@ -39,8 +39,8 @@ const BREAKER_PAUSE: Duration = limits::RETRY_AFTER_DEFAULT;
 const BREAKER_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Longest pause after a 429 without `Retry-After`.
 const BREAKER_RATE_LIMITED_MAX: Duration = Duration::from_secs(5 * 60);
-/// When to retry while another request probes.
-const BREAKER_PROBE_WAIT: Duration = Duration::from_secs(1);
+/// How long to wait while another request probes.
+pub(super) const BREAKER_PROBE_WAIT: Duration = Duration::from_secs(1);
 /// Most subjects of failed probes that are remembered.
 const FAILED_PROBES_MAX: usize = 16;
 
@@ -126,6 +126,11 @@ impl CircuitBreaker {
             BreakerState::Open { probing: true, .. } => 1,
             BreakerState::Open { probing: false, .. } => 2,
         }
+    }
+
+    /// Whether it is half-open.
+    pub fn is_probing(&self) -> bool {
+        matches!(self.state, BreakerState::Open { probing: true, .. })
     }
 
     /// Whether every request would be refused now.

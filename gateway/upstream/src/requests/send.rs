@@ -89,9 +89,10 @@ impl<'a> UpstreamRequest<'a> {
         let is_resume = self.kind == "blob_get" && self.headers.contains_key(RANGE);
         let name = &view.upstream.settings.name;
         trace::step(|| steps::asked(name));
-        let admitted = client.breakers.admit(view, circuit, subject, is_resume, client.clock.monotonic());
+        let admitted = client.breakers.admit_after_probe(view, circuit, subject, is_resume, &*client.clock).await;
         let counter = client.counter(view, &self.deadline.initiator());
         let breaker_guard = admitted.inspect_err(|fault| {
+            client.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
             counter.paused();
             trace::step(|| fault.step(name));
         })?;

@@ -3,7 +3,7 @@
 use http::Method;
 
 use super::case::{
-    Case, LOOKUP, MINUTE, NEVER, NOT_HERE_CACHED, SPREAD, empties_cache, is_denial, is_here, is_not_here,
+    Case, FAULT_CACHED, LOOKUP, MINUTE, NEVER, NOT_HERE_CACHED, SPREAD, empties_cache, is_denial, is_here, is_not_here,
 };
 use super::{AnswerPromise, Promise, only_if};
 use crate::history::{Answer, Fault, Meaning, Statement, Target};
@@ -70,7 +70,8 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "delivered name",
-        quote: "a tag that an upstream delivered once is not pulled from a lower upstream while the tag's cache entry exists",
+        quote: "a tag that an upstream delivered once is not pulled from a lower upstream while the tag's cache entry exists … \
+                Without such a copy, that of the next one is served, also if the lookup fails at a higher upstream.",
         check: delivered_name,
     },
     Promise {
@@ -87,7 +88,8 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "referrers",
         quote: "cached for a minute … `referrers` returns the union over the registry's upstreams. … \
-                the list contains the results of the others and has `Cache-Control: no-store`",
+                the list contains the results of the others and has `Cache-Control: no-store` … \
+                If the referrers API answers with 401, 403 … a stored list stays.",
         check: referrers,
     },
 ];
@@ -214,7 +216,9 @@ fn delivered_name(case: &Case<'_>) -> Option<bool> {
     Some(case.above(source).all(|higher| {
         let deleted = case.last_change(higher, |change| case.deletes_entry(change)).end;
         case.deliveries(higher).next().is_none_or(|(earlier, said)| {
-            earlier.began < deleted || (higher.skips_faults && case.failing_until(higher, case.answer.ended) > said.at)
+            let is_unreachable = case.failing_until(higher, case.answer.ended) > said.at
+                || (is_stale(case.answer) && case.lookup_fails(higher));
+            earlier.began < deleted || (higher.skips_faults && is_unreachable)
         })
     }))
 }
@@ -259,7 +263,9 @@ fn referrers(case: &Case<'_>) -> Option<bool> {
         let sent = case.last_said(upstream, is_part);
         // A low rate budget extends the minute up to fourfold, and a used-up one for as long as it is used up.
         let fresh_for = if case.budget(upstream) < 25 { 4.0 * MINUTE } else { MINUTE };
-        let is_not_asked = case.fails(upstream) || case.budget(upstream) == 0;
+        // A 401 or 403 withdraws no stored list.
+        let is_forbidden = case.is_within(FAULT_CACHED, case.last_said(upstream, |said| *said == Meaning::Forbidden));
+        let is_not_asked = case.fails(upstream) || is_forbidden || case.budget(upstream) == 0;
         (part.is_empty() && may_be_empty) || case.is_within(fresh_for, sent) || (is_not_asked && sent > NEVER)
     });
     Some(are_parts_right && rest.is_empty())

@@ -1,9 +1,9 @@
 //! Which requests upstreams do not get.
 
-use super::case::{LOOKUP, MINUTE, SPREAD, steps_between};
+use super::case::{LOOKUP, MINUTE, SPREAD, empties_cache, steps_between};
 use super::{Promise, only_if};
 use crate::cluster::GATEWAYS;
-use crate::history::{Fault, History, Meaning, Statement, Target};
+use crate::history::{Answer, Fault, History, Meaning, Statement, Target};
 use crate::plan::{Change, Quirk};
 use crate::settings::Seconds;
 
@@ -90,13 +90,19 @@ fn one_download(history: &History, said: &Statement, tolerance: Seconds) -> Opti
     });
     let first_request = history.statements.iter().find(|first| first.target == said.target)?;
     let has_changed = history.steps.iter().any(|step| {
+        // A download that began before the cache was emptied gets no lease any more, so each gateway finishes it alone.
+        let began_before = |answer: &Answer| {
+            Some(answer.question.target) == said.target && answer.began <= step.ended && answer.ended >= said.at
+        };
+        let has_no_lease =
+            step.upstream == said.upstream && empties_cache(step.change) && history.answers.iter().any(began_before);
         let may_lose_blob = match step.change {
             Change::Registry(_) | Change::Move(_) | Change::Validity(_) | Change::TestConnection => false,
             // Each herd begins with the deletion of its tag. That does not concern the new layer.
             Change::DeleteEntry(_) => step.ended + tolerance >= first_request.at,
             _ => true,
         };
-        may_lose_blob && step.began <= said.at && step.ended + tolerance >= *meanwhile.start()
+        may_lose_blob && step.began <= said.at && (has_no_lease || step.ended + tolerance >= *meanwhile.start())
     });
     // Without ranges, an upstream can show only by the whole blob that one of its repositories has it.
     let is_proof =
