@@ -35,7 +35,8 @@ pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
     UPSTREAM.iter().filter(move |field| !others.contains(&field.name.as_str()))
 }
 
-pub(crate) trait Spec: DeserializeOwned + JsonSchema {
+/// The settings of a resource.
+pub trait Spec: DeserializeOwned + JsonSchema {
     /// The required fields, with any valid values.
     fn example() -> Value;
 

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use roadstead_api::{
-    ConnectionFields, FullRegistryFields, LinkFields, LinkPosition, RegistryFields, Request, SharedLinkFields,
-    UpstreamSpec, v1, v4,
+    ConnectionFields, FullRegistryFields, LinkFields, LinkPosition, RegistryFields, RegistrySpec, Request,
+    SharedLinkFields, UpstreamSpec, v1, v4,
 };
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_proto::configuration::secret::Secret;
@@ -46,12 +46,11 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
     match &step.action {
         Action::CreateRegistry { index } => {
             let desired = &desired.registries[*index];
-            let fields = RegistryFields { name: Some(desired.name.clone()), description: desired.description.clone() };
+            let RegistrySpec { common, access } = &desired.settings;
             let created =
-                api.call(action, v4::CREATE_REGISTRY.id(desired.group.as_str().into()).fields(&fields)).await?;
+                api.call(action, v4::CREATE_REGISTRY.id(desired.group.as_str().into()).fields(common)).await?;
             numbers.registries.insert(*index, created.id);
-            let further = FullRegistryFields { anonymous_pull: desired.anonymous_pull, open_shared_upstreams: None };
-            set_further_fields(api, action, created.id, &further).await?;
+            set_further_fields(api, action, created.id, access).await?;
         }
         Action::UpdateRegistry { id, fields, further } => {
             if *fields != RegistryFields::default() {

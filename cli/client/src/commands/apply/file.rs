@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use roadstead_api::{ConnectionFields, UpstreamSpec, spec};
+use roadstead_api::spec::{self, Spec as _};
+use roadstead_api::{ConnectionFields, FullRegistryFields, RegistryFields, RegistrySpec, UpstreamSpec};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_cli_common::upstream_table::UpstreamTable;
 use roadstead_proto::configuration::secret::Secret;
@@ -25,6 +26,7 @@ struct File {
     upstreams: Vec<UpstreamTable>,
 }
 
+/// The keys of [`RegistrySpec`] are listed, because serde reports no unknown key, and no line, with `flatten`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RegistryTable {
@@ -65,8 +67,7 @@ pub(super) struct Registry {
     /// Number or path.
     pub(super) group: String,
     pub(super) name: String,
-    pub(super) description: Option<String>,
-    pub(super) anonymous_pull: Option<bool>,
+    pub(super) settings: RegistrySpec,
     /// In lookup order.
     pub(super) upstreams: Option<Vec<UpstreamName>>,
 }
@@ -140,8 +141,11 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
 
 fn registry(table: RegistryTable) -> Result<Registry, String> {
     let RegistryTable { group, name, description, anonymous_pull, upstreams } = table;
-    let checked = spec::name(&name).and_then(|_| spec::description(description.as_deref().unwrap_or_default()));
-    checked.map_err(|error| format!("registry `{}`: {error}", shown(&name)))?;
+    let settings = RegistrySpec {
+        common: RegistryFields { name: Some(name.clone()), description },
+        access: FullRegistryFields { anonymous_pull, open_shared_upstreams: None },
+    };
+    settings.stored().map_err(|error| format!("registry `{}`: {error}", shown(&name)))?;
     let group = group.unwrap_or_else(|| GROUP.to_owned());
     let named = |entry| match entry {
         UpstreamEntry::Name(name) => UpstreamName { group: group.clone(), name },
@@ -153,7 +157,7 @@ fn registry(table: RegistryTable) -> Result<Registry, String> {
             return Err(format!("registry `{}` lists upstream `{}` twice", shown(&name), shown(&upstream.name)));
         }
     }
-    Ok(Registry { group, name, description, anonymous_pull, upstreams })
+    Ok(Registry { group, name, settings, upstreams })
 }
 
 fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Upstream, String> {

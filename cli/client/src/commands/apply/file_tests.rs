@@ -34,7 +34,7 @@ fn all_keys_are_read() {
     assert_eq!((upstream.settings.on_error, upstream.settings.on_not_found), (Some(OnError::Next), None));
     assert_eq!(upstream.settings.rules.as_ref().unwrap()[0].to_string(), "deny internal/**");
     let registry = &desired.registries[0];
-    assert_eq!((&*registry.group, registry.anonymous_pull), ("a/b", Some(true)));
+    assert_eq!((&*registry.group, registry.settings.access.anonymous_pull), ("a/b", Some(true)));
     assert_eq!(registry.upstreams.as_deref(), Some(&[UpstreamName { group: "a/b".into(), name: "hub".into() }][..]));
 }
 

@@ -157,9 +157,14 @@ impl Planner<'_> {
             let description = current.common.description.clone().unwrap_or_default();
             let fields = RegistryFields {
                 name: None,
-                description: difference.field("description", &description, desired.description.as_ref(), String::clone),
+                description: difference.field(
+                    "description",
+                    &description,
+                    desired.settings.common.description.as_ref(),
+                    String::clone,
+                ),
             };
-            let open = desired.anonymous_pull.as_ref();
+            let open = desired.settings.access.anonymous_pull.as_ref();
             let mut further = FullRegistryFields {
                 anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, open, ToString::to_string),
                 open_shared_upstreams: None,
@@ -195,7 +200,8 @@ impl Planner<'_> {
     /// pulls and uses it.
     fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>, PlanError> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
-        let is_open = registry.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
+        let is_open =
+            registry.settings.access.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
         let Some(upstream) = self.foreign(registry, upstream).filter(|_| is_open) else { return Ok(None) };
         if self.permission.open_shared_upstreams {
             return Ok(Some(format!("clients without a token can pull from {upstream}, with its password")));
