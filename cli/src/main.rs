@@ -22,13 +22,11 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use command::Request;
+use roadstead_allocator as _;
 use rustix::fs::Mode;
 use rustix::process::umask;
 use serde::de::DeserializeOwned;
 use settings::Overrides;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let request = match command::parse(std::env::args_os()) {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use sha2::{Digest as _, Sha256, Sha512};
+use ring::digest::{self, Algorithm, SHA256, SHA512};
 
 /// How many bytes are generated at a time for hashing.
 const HASH_CHUNK: usize = 256 * 1024;
@@ -105,16 +105,16 @@ impl Content {
 
     /// The SHA-256 digest, `sha256:<hex>`, computed by streaming.
     pub fn digest(&self) -> String {
-        render("sha256", &self.hash::<Sha256>())
+        render("sha256", self.hash(&SHA256))
     }
 
     /// The SHA-512 digest, `sha512:<hex>`, computed by streaming.
     pub fn sha512(&self) -> String {
-        render("sha512", &self.hash::<Sha512>())
+        render("sha512", self.hash(&SHA512))
     }
 
-    fn hash<H: sha2::Digest>(&self) -> Vec<u8> {
-        let mut hasher = H::new();
+    fn hash(&self, algorithm: &'static Algorithm) -> digest::Digest {
+        let mut hasher = digest::Context::new(algorithm);
         let mut buffer = vec![0; HASH_CHUNK];
         let mut offset = 0;
         while offset < self.len {
@@ -123,7 +123,7 @@ impl Content {
             hasher.update(&buffer[..take]);
             offset += take as u64;
         }
-        hasher.finalize().to_vec()
+        hasher.finish()
     }
 
     fn fill(&self, offset: u64, target: &mut [u8]) {
@@ -146,12 +146,12 @@ impl Content {
 
 /// The SHA-256 digest of bytes in memory, `sha256:<hex>`.
 pub fn digest_of(bytes: &[u8]) -> String {
-    render("sha256", &Sha256::digest(bytes))
+    render("sha256", digest::digest(&SHA256, bytes))
 }
 
-fn render(algorithm: &str, hash: &[u8]) -> String {
+fn render(algorithm: &str, hash: digest::Digest) -> String {
     let mut text = format!("{algorithm}:");
-    for byte in hash {
+    for byte in hash.as_ref() {
         write!(text, "{byte:02x}").expect("writing to a string cannot fail");
     }
     text
@@ -177,10 +177,12 @@ fn fill_noise(seed: u64, offset: u64, target: &mut [u8]) {
         head.copy_from_slice(&word(seed, index)[skip..skip + head.len()]);
         index += 1;
     }
-    for chunk in body.chunks_mut(8) {
-        chunk.copy_from_slice(&word(seed, index)[..chunk.len()]);
+    let (words, tail) = body.as_chunks_mut();
+    for target in words {
+        *target = word(seed, index);
         index += 1;
     }
+    tail.copy_from_slice(&word(seed, index)[..tail.len()]);
 }
 
 /// One ustar header block for a regular file.

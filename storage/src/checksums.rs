@@ -90,7 +90,7 @@ pub(crate) fn encoded_len(size: u64) -> u64 {
 impl Checksums {
     /// Whether `block`, which begins at byte `at` of the object, matches its checksum.
     pub(crate) fn matches(&self, at: u64, block: &[u8]) -> bool {
-        debug_assert!(at.is_multiple_of(BLOCK_BYTES), "blocks begin at whole blocks");
+        assert!(at.is_multiple_of(BLOCK_BYTES), "blocks begin at whole blocks");
         let expected = usize::try_from(at / BLOCK_BYTES).ok().and_then(|index| self.blocks.get(index));
         expected.is_some_and(|expected| self.key.matches(block, expected))
     }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use roadstead_proto::time::Timestamp;
 
 /// Formats a timestamp: `2026-11-27T21:15:48.123Z`. Times after the year 9999 become its end.
+#[inline] // Each pull writes one to the audit log, and the release profile does not optimise this crate.
 pub fn format(at: Timestamp) -> String {
     const LAST: u64 = 253_402_300_799_999;
     let at = UNIX_EPOCH + Duration::from_millis(at.0.min(LAST));

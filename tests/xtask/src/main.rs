@@ -83,7 +83,10 @@ fn required_since(base: &str) -> io::Result<Vec<&'static Job>> {
     if !diff.status.success() {
         return Err(io::Error::other(format!("git cannot compare with `{base}`")));
     }
-    Ok(jobs::required_by(&String::from_utf8_lossy(&diff.stdout).lines().collect::<Vec<_>>()))
+    let untracked = Command::new("git").args(["ls-files", "--others", "--exclude-standard"]).output()?;
+    Ok(jobs::required_by(
+        &String::from_utf8_lossy(&[diff.stdout, untracked.stdout].concat()).lines().collect::<Vec<_>>(),
+    ))
 }
 
 /// Stops after the first job that fails. Ends with the time of each job, and a line `N passed, N failed` over all tests.

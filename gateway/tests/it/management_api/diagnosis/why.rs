@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
+use roadstead_base::config::Timeouts;
 use roadstead_base::telemetry::Telemetry;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
@@ -75,8 +76,11 @@ async fn a_story_continues_the_steps_that_were_explained() {
 
 #[tokio::test]
 async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
-    let world = World::with(vec![Config::default()], |settings| settings[0].name = "confidential".to_owned()).await;
-    let office = ManagementWorld::over(world).await;
+    let timeouts = Timeouts { resume_pause_max: Duration::from_millis(2), ..Timeouts::default() };
+    let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |settings| {
+        settings[0].name = "confidential".to_owned();
+    });
+    let office = ManagementWorld::over(world.await).await;
     let world = &office.world;
     let image = Image::builder(1).layers(&[300_000]).build();
     world.upstream().push("a", "1", &image);
