@@ -12,11 +12,11 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::raft::log_file::LogFile;
 use crate::raft::snapshot::Snapshots;
-use crate::store::disk::{Disk, is_disk_full};
 use crate::store::file_access::FileAccess;
 use crate::store::files::{Closed, sweep_parts, sync_directory, with_path};
+use crate::store::full_disk::{Disk, is_disk_full};
 use crate::store::keys::{LOG_FILE, SNAPSHOT_FILE, STATE_FILE};
-use crate::store::marker::{self, DirectoryLock, Marker};
+use crate::store::lock_and_format::{self, DirectoryLock, Marker};
 use crate::store::state::StateFile;
 
 /// The opened files of a data directory.
@@ -46,11 +46,11 @@ impl Directory {
         };
         check_format(path)?;
         create_private(path).map_err(storage_error)?;
-        let lock = marker::lock(path)
+        let lock = lock_and_format::lock(path)
             .map_err(storage_error)?
             .ok_or_else(|| StartError::InUse { directory: path.to_owned() })?;
         sweep_parts(path).map_err(storage_error)?;
-        let marker = marker::read(path).map_err(storage_error)?;
+        let marker = lock_and_format::read(path).map_err(storage_error)?;
         if let Some(marker) = &marker {
             check_marker(path, marker, config)?;
         }
@@ -65,7 +65,7 @@ impl Directory {
             // the log is empty.
             None if log.is_pristine() => {
                 let marker = Marker { cluster: String::new(), node: config.node_id, joined_after: 0 };
-                marker::write(path, &marker).map_err(storage_error)?;
+                lock_and_format::write(path, &marker).map_err(storage_error)?;
                 marker
             }
             None => return Err(StartError::Incomplete { directory: path.to_owned(), missing: "the marker" }),
@@ -87,7 +87,7 @@ impl Directory {
 /// # Errors
 /// Returns an error if the directory has another format, or if its marker cannot be read.
 pub fn check_format(path: &Path) -> Result<(), StartError> {
-    marker::read(path).map(drop).map_err(|source| StartError::Storage { directory: path.to_owned(), source })
+    lock_and_format::read(path).map(drop).map_err(|source| StartError::Storage { directory: path.to_owned(), source })
 }
 
 /// Creates the directory with access for this user only: the metadata holds names, addresses and token hashes.

@@ -8,7 +8,7 @@
 //! # The path of a write
 //!
 //! 1. `LocalMeta::propose` stamps the command with its clock and hands it to raft, which appends it to the log.
-//! 2. `raft::log` makes the entry readable at once; `raft::writer` puts all waiting entries into one transaction of
+//! 2. `raft::log` makes the entry readable at once; `raft::log_writer` puts all waiting entries into one transaction of
 //!    `log.redb`, and **one fsync** makes all of it durable.
 //! 3. Once the entry is durable on a quorum, it is committed. `raft::machine` applies committed entries in one
 //!    transaction of `state.redb`, **without fsync**: rows, index and membership together.
@@ -36,13 +36,13 @@ mod clock_skew;
 mod config;
 mod directory;
 mod error;
+mod gateway_sessions;
 pub mod grpc;
 mod local_metadata;
 mod membership;
 mod raft;
 mod raft_group;
 pub mod restore;
-mod sessions;
 mod status;
 mod stop_reason;
 mod store;

@@ -28,11 +28,11 @@ use roadstead_state::{query, read};
 use tokio::time::timeout;
 
 use crate::clock_skew::ClockSkew;
+use crate::gateway_sessions::Sessions;
 use crate::raft::compaction::Compactor;
 use crate::raft::config::by_heartbeats;
 use crate::raft::{ApplyAnswer, Group, Types, Write};
-use crate::sessions::Sessions;
-use crate::store::disk::Disk;
+use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
 use crate::store::state::{StateFile, View};
 use crate::watch::Publisher;

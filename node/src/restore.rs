@@ -24,10 +24,10 @@ use crate::raft::log_file::LogFile;
 use crate::raft::snapshot::{Reader, Snapshots};
 use crate::raft::{LogId, Membership, StoredMembership};
 use crate::raft_group::name::new_name;
-use crate::store::disk::Disk;
 use crate::store::files::{damaged, with_path};
+use crate::store::full_disk::Disk;
 use crate::store::keys::LOG_FILE;
-use crate::store::marker::{self, Marker};
+use crate::store::lock_and_format::{self, Marker};
 use crate::store::state::AppliedState;
 
 /// More commands than a group applies in a millisecond.
@@ -83,7 +83,7 @@ pub fn restore(
         .and_then(|()| new_name())
         .and_then(|cluster| {
             // Written last: a directory without a marker counts as not set up.
-            marker::write(directory, &Marker { cluster: cluster.clone(), node: node_id, joined_after: 0 })?;
+            lock_and_format::write(directory, &Marker { cluster: cluster.clone(), node: node_id, joined_after: 0 })?;
             Ok(cluster)
         })
         .map_err(|error| failed(io::Error::new(error.kind(), format!("{LOG_FILE}: {error}"))))

@@ -44,9 +44,6 @@ pub const IDENTITY_PROVIDERS_MAX: usize = 100;
 pub const CLAIMS_PER_RULE_MAX: usize = 20;
 /// Most cache entries of a group: some 200,000 images.
 pub const ENTRIES_PER_GROUP: u64 = 2_000_000;
-/// Most descriptors of a manifest in the metadata. Images have at most 127 layers, and the largest indexes and artifacts some
-/// hundred entries.
-pub const DESCRIPTORS_PER_MANIFEST: usize = 1000;
 /// Descriptors that count as one entry in the quota of a group. Each takes one small row.
 pub const DESCRIPTORS_PER_ENTRY: u64 = 16;
 /// Most concurrent requests of a client at one gateway. A whole fleet may share an account or an address.
@@ -93,20 +90,10 @@ pub const STATISTICS_SUMS_MAX: u64 = 40_000;
 /// Most rows of statistics in an answer of the API: some 3 MB of JSON. A spreadsheet export takes a few pages.
 pub const STATISTICS_PER_PAGE_MAX: u64 = 10_000;
 
-/// Most audit records that wait to be written, some 500 bytes each. Further ones are dropped: a pull never waits for its record.
-pub const AUDIT_QUEUE: usize = 16_384;
 /// Largest audit log file: written and read with one request each, some 20,000 records.
 pub const AUDIT_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 /// How long records are collected in one file: the most that a failed disk loses.
 pub const AUDIT_SEGMENT_AGE: Duration = Duration::from_secs(60);
-/// How many days the audit log is kept: as long as the statistics.
-pub const AUDIT_KEPT_DAYS: u32 = STATISTICS_KEPT_DAYS;
-/// Most files that one audit query reads: eight hours of a gateway that writes one a minute.
-pub const AUDIT_READ_FILES_MAX: usize = 500;
-/// How long an audit query may run: half the usual timeout of proxies. The response then contains the position that the search reached.
-pub const AUDIT_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most concurrent audit queries of one group, so that long queries do not block other groups.
-pub const AUDIT_QUERIES_PER_GROUP_MAX: usize = 2;
 /// Most records of an audit query over all pages. For older records, query an earlier time range.
 pub const AUDIT_RECORDS_MAX: usize = 10_000;
 
@@ -153,8 +140,6 @@ pub const UPSTREAM_STALE_DEADLINE: Duration = Duration::from_secs(2);
 pub const CONNECTION_TESTS_MAX: usize = 32;
 /// Most concurrent connection tests of one group, so that hanging tests do not block other groups.
 pub const CONNECTION_TESTS_OF_A_GROUP_MAX: usize = 4;
-/// Most redirects followed for one request (registries send one or two).
-pub const UPSTREAM_REDIRECTS_MAX: usize = 5;
 /// Most authentication challenges kept, one per repository of an upstream. Also the size of caches of failures by name, a few
 /// hundred bytes each.
 pub const TOKENS_IN_MEMORY: u64 = 10_000;
@@ -171,8 +156,6 @@ pub const TAG_VALIDITY_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
 /// With fewer days left, a certificate or a token is reported as expiring soon.
 pub const EXPIRY_WARNING_DAYS: i64 = 30;
-/// Default time after its validity for which a tag is served while its upstream fails.
-pub const STALE_IF_ERROR_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long "not here" is cached: a burst of jobs causes one request, and a newly pushed image is found soon.
 pub const NOT_HERE_TTL: Duration = Duration::from_secs(10);
 /// How long lists and signature tags are fresh. A job that asks in a loop causes one request a minute, and a pushed tag or signature
@@ -196,9 +179,6 @@ pub const SOURCES_IN_MEMORY: u64 = 10_000;
 pub const BREAKER_FAULTS: u32 = 5;
 /// Longest `Retry-After` that a circuit breaker obeys: one request an hour is no load, and shows when a limit was raised.
 pub const BREAKER_RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
-
-/// How often access counts are sent to the metadata.
-pub const TOUCH_EVERY: Duration = Duration::from_secs(5);
 
 /// How long a watch may receive nothing before it counts as broken: six heartbeats.
 pub const WATCH_SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -229,11 +209,6 @@ pub const META_HEDGES_MAX: usize = 8;
 pub const META_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The longest such pause.
 pub const META_RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
-/// How long to wait for another gateway's lease to end before it is checked again.
-pub const HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a gateway accepts tokens while it is disconnected from the metadata, because it would not learn of a revocation
-/// either.
-pub const MAX_DISCONNECTED_AUTH: Duration = Duration::from_secs(3600);
 /// Lifetime of issued JWTs. Docker requests a new one by itself. Also limits how long a gateway that is disconnected from the
 /// metadata accepts a JWT whose token was revoked.
 pub const JWT_LIFETIME: Duration = Duration::from_secs(5 * 60);

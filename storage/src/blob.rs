@@ -200,7 +200,7 @@ impl PutBody {
         Self::unchecked(Box::pin(futures::stream::iter([Ok(bytes)])))
     }
 
-    /// States the size in bytes, if it is known. It only decides the [size of the parts](crate::parts): the body may be shorter.
+    /// States the size in bytes, if it is known. It only decides the [size of the parts](crate::part_sizes): the body may be shorter.
     #[must_use]
     pub fn with_size(self, size: Option<u64>) -> Self {
         Self { size, ..self }

@@ -24,6 +24,7 @@ pub mod blob;
 mod checksums;
 pub mod cloud;
 pub mod config;
+pub mod digest_check;
 pub mod error;
 pub mod free_space;
 mod key;
@@ -33,12 +34,11 @@ pub mod metered;
 mod metrics;
 pub mod object;
 pub mod open;
-pub mod parts;
+pub mod part_sizes;
 mod read_budget;
 pub mod temp_file;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;
-pub mod verified;
 
 pub use checksums::{ChecksumKeys, ChecksumsError};
 pub use open::open;

@@ -23,12 +23,12 @@ use crate::checksums::ChecksumKeys;
 use crate::cloud::capabilities::{self, Capabilities, CapabilityAnswer, UnusableStore};
 use crate::cloud::client::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
+use crate::digest_check::VerifiedStore;
 use crate::error::{StorageErrorKind, with_causes};
 use crate::memory_tier::{Memory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};
 use crate::object::{self, ObjectTier, Segments};
-use crate::verified::VerifiedStore;
 
 /// How long a start waits for the checks of a bucket. They continue in the background.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);

@@ -25,6 +25,7 @@ use super::settings::ClusterSettings;
 use super::wait_for_cluster::{self, JoinCredentials, JoinError};
 use crate::directory::{AdminTokenError, AdminTokenSource, Directory, DirectoryError};
 use crate::settings::Settings;
+use crate::settings::anonymous_pull::anonymous_pull_at;
 use crate::settings::cluster_options::ClusterOptions;
 use crate::startup::banner::Banner;
 use crate::startup::certificate_reload::Certificates;
@@ -116,7 +117,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     waiting.end().await;
     let Some(configured) = joined? else { return Ok(None) };
 
-    let anonymous_pull = settings.anonymous_pull_at(pulls_at);
+    let anonymous_pull = anonymous_pull_at(&settings, pulls_at);
     let peer_address = cluster.options.peer_address.clone().unwrap_or_else(|| peers_at.into());
     let at = ListenAddresses { pulls: pulls_at, admin: admin_at, peers: peer_address.clone() };
     let SharedKey { keyring, warning, .. } = key;

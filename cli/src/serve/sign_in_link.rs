@@ -11,6 +11,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_ui::SignInLink;
 
 use crate::settings::Settings;
+use crate::settings::anonymous_pull::is_local;
 
 /// A link for the first start of a server that only this machine reaches. `stored` is the configuration before this start.
 pub(super) fn create(
@@ -19,7 +20,7 @@ pub(super) fn create(
     listen: SocketAddr,
     admin_token: &Secret,
 ) -> Option<SignInLink> {
-    let is_wanted = stored.tokens.is_empty() && settings.is_local(listen) && !is_output_logged().unwrap_or(true);
+    let is_wanted = stored.tokens.is_empty() && is_local(settings, listen) && !is_output_logged().unwrap_or(true);
     is_wanted.then(|| SignInLink::new(admin_token.clone())).flatten()
 }
 

@@ -23,6 +23,7 @@ use crate::directory::{
     AdminToken, AdminTokenError, Directory, DirectoryError, SecretKey, SecretKeyError, admin_token, secret_key,
 };
 use crate::settings::Settings;
+use crate::settings::anonymous_pull::anonymous_pull_at;
 use crate::startup::banner::Banner;
 use crate::startup::certificate_reload::Certificates;
 use crate::startup::configure::{self, ConfigureError, Configured};
@@ -97,7 +98,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let storage = open_buckets::blobs(&settings, directory.blobs(), &checksum_keys, &meter).await?;
     let Secured { configuration, token, warnings } =
         secure(&*meta, &stored, &key, &settings, &directory).await.map_err(explained)?;
-    let anonymous_pull = settings.anonymous_pull_at(listeners.pulls_at);
+    let anonymous_pull = anonymous_pull_at(&settings, listeners.pulls_at);
     let directories = GatewayDirectories {
         gateway: directory.gateway_id()?,
         region: RegionId::default_region(),

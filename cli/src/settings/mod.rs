@@ -4,27 +4,29 @@
 //! Settings of a single role are in the folder of that role. Some defaults and limits are constants of
 //! `roadstead_proto::limits`.
 
+pub(crate) mod anonymous_pull;
+mod check_config;
 pub(crate) mod cluster_options;
-mod connections;
 pub(crate) mod log_format;
 mod oidc;
 mod options;
 mod precedence;
-mod pulls;
 mod secret_reference;
 mod storage;
 mod storage_options;
 pub(crate) mod tls;
 mod token_strength;
+mod upstream_connections;
 pub(crate) mod upstreams;
+mod validate;
 
 pub(crate) use options::PullOptions;
 #[cfg(test)]
 pub(crate) use precedence::merged;
 pub(crate) use precedence::{FileError, Overrides, without_empty_variables, write_options};
-pub(crate) use pulls::{
+pub(crate) use secret_reference::Variable;
+pub(crate) use token_strength::{RANDOM_TOKEN, is_random_token};
+pub(crate) use validate::{
     ADMIN_TOKEN_VARIABLE, MetricsTokenError, RoleDefaults, SECRET_KEY_VARIABLE, Settings, SettingsError, metrics_token,
     read_transport, resolve,
 };
-pub(crate) use secret_reference::Variable;
-pub(crate) use token_strength::{RANDOM_TOKEN, is_random_token};

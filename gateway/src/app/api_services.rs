@@ -12,7 +12,7 @@ use roadstead_api_server::v4::file_sha1::FileSha1s;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_proto::limits;
 
-use super::downloads::FetchServices;
+use super::fetch_services::FetchServices;
 use super::services::Services;
 
 /// Concurrent counts of the stored objects. Each reads them all, which takes processor time from pulls.

@@ -18,7 +18,7 @@ use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::downloads::FetchServices;
+use super::fetch_services::FetchServices;
 use super::services::{Services, TaskInputs};
 
 /// Starts all tasks. They run until `stop`.

@@ -3,13 +3,13 @@
 mod api_services;
 mod background_tasks;
 mod components;
-mod downloads;
+mod fetch_services;
 mod metrics;
 mod provider_sign_in;
 mod public_handler;
 mod services;
+mod sign_out;
 mod web_interface;
-mod web_sessions;
 
 use std::io;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
 use roadstead_base::metrics::load::Load;
 use roadstead_cache::fetch::peer_service::PeerService;
-pub use web_sessions::WebSessions;
+pub use sign_out::WebSessions;
 
 pub struct Gateway {
     services: Services,

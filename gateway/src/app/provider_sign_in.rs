@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
-use roadstead_access::authentication::jwt;
+use roadstead_access::authentication::web_session;
 use roadstead_access::identity_providers::code_flow::{Attempt, CodeFlow, SignInError};
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
@@ -78,7 +78,7 @@ impl ProviderSignIn {
         self.snapshots.wait_for_signing_key().await;
         let snapshot = self.snapshots.current();
         let grant = self.flow.finish(attempt, code, &snapshot).await?;
-        let token = jwt::issue_for_session(&snapshot.signing, &grant, self.clock.now());
+        let token = web_session::issue(&snapshot.signing, &grant, self.clock.now());
         token.map_err(|error| SignInError::Unavailable(error.to_string()))
     }
 }

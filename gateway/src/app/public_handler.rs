@@ -16,7 +16,7 @@ use roadstead_cache::listing::Lister;
 use roadstead_cache::shared_layers::SharedContent;
 
 use super::api_services::api_services;
-use super::downloads::FetchServices;
+use super::fetch_services::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
 use crate::health;

@@ -46,7 +46,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::task::TaskTracker;
 
 use super::components::{Components, StartError};
-use super::downloads::FetchServices;
+use super::fetch_services::FetchServices;
 use super::metrics::Metrics;
 use crate::health::Health;
 

@@ -12,7 +12,7 @@ use roadstead_proto::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
 use super::provider_sign_in::ProviderSignIn;
-use super::web_sessions::WebSessions;
+use super::sign_out::WebSessions;
 
 /// The parts of a gateway that a web interface uses.
 #[derive(Clone)]

@@ -13,7 +13,7 @@ use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::headers::content_headers::ContentHeaders;
 use roadstead_base::http_server::HasOwnBudget;
 use roadstead_base::metrics::PullMetrics;
-use roadstead_cache::fetch::blob_source::{BlobBytes, BlobSource};
+use roadstead_cache::fetch::blob_bytes::{BlobBytes, BlobSource};
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::client_body::ClientBody;
 use roadstead_cache::fetch::prefetch::Prefetcher;
@@ -25,11 +25,11 @@ use roadstead_proto::image::media_type::OCTET_STREAM;
 use roadstead_proto::image::name::Reference;
 use roadstead_records::statistics::UsageLog;
 
+use super::bucket_redirect::{self, RedirectRequest};
 use super::error::{PullError, RequestedContent};
 use super::multipart::Multipart;
 use super::not_found_hint::{fetch_error, image_name};
 use super::range::{self, Selection};
-use super::redirect::{self, RedirectRequest};
 use super::request::{PullResponse, RequestHead};
 use super::respond::{ResponseHead, accept_ranges, not_modified, redirected, respond, stream, unchanged};
 
@@ -177,7 +177,7 @@ impl BlobResponder<'_> {
     ) -> Option<PullResponse> {
         let redirect_request =
             RedirectRequest { method: &request.head.method, client: request.client, size: source.size };
-        let rules = redirect::decide(self.redirects, redirect_request)?;
+        let rules = bucket_redirect::decide(self.redirects, redirect_request)?;
         let url = self.blobs.reader.presign(source, rules.expiry).await?;
         let response = redirected(&head(&blob_headers(digest), source.status, None), &url)?;
         self.record_use(permit, digest, source.upstream);

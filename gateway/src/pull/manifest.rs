@@ -8,7 +8,7 @@ use axum::response::Response;
 use http::{HeaderMap, Method};
 use roadstead_access::authorization::{self, ManifestPermit, Permit};
 use roadstead_base::metrics::PullMetrics;
-use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::fetch::prefetch::{Prefetcher, trigger};
 use roadstead_cache::resolve::{Resolved, Resolver};
 use roadstead_cache::shared_layers::SharedContent;
 use roadstead_proto::image::name::Reference;
@@ -90,8 +90,8 @@ impl ManifestResponder<'_> {
                 Some(ranges) => part(ranges, size)?,
             };
             self.usage.record_download(permit.group(), entry);
-            if let Some(prefetcher) = self.prefetcher.filter(|_| manifest.first_serve.take()) {
-                prefetcher.manifest_served(permit, resolved.upstream, &manifest.bytes);
+            if let Some(prefetcher) = self.prefetcher {
+                trigger::manifest_served(prefetcher, permit, resolved.upstream, &manifest.bytes, &manifest.first_serve);
             }
             if let Some(digest) = &digest {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));

@@ -1,20 +1,20 @@
 //! Handles a pull: parse → authenticate → authorise → resolve or fetch → respond.
 
 mod blob;
+mod bucket_redirect;
 mod credentials_check;
 mod error;
 mod manifest;
 mod multipart;
 mod not_found_hint;
 pub mod range;
-mod redirect;
 mod referrers;
 mod request;
 mod requests_per_client;
 mod respond;
 pub mod route;
 mod story;
-mod tags;
+mod tag_list;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -321,7 +321,7 @@ impl Puller {
                 // Boxed, because it takes far more memory than waiting for a manifest.
                 Box::pin(self.blobs(ongoing).respond(permit, digest, request)).await
             }
-            Operation::Tags(page) => tags::respond(&self.lister, permit, page, head.uri.path()).await,
+            Operation::Tags(page) => tag_list::respond(&self.lister, permit, page, head.uri.path()).await,
             Operation::Referrers { subject, artifact_type } => {
                 let artifact_type = artifact_type.as_deref();
                 referrers::respond(&self.lister, permit, subject, artifact_type).await

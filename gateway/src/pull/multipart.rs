@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use futures::StreamExt as _;
-use roadstead_cache::fetch::blob_source::BlobBytes;
+use roadstead_cache::fetch::blob_bytes::BlobBytes;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCTET_STREAM;
 

@@ -15,7 +15,7 @@ use http_body::Body as _;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::headers::content_headers::{API_VERSION, ContentHeaders};
 use roadstead_base::metrics::PullMetrics;
-use roadstead_cache::fetch::blob_source::{BlobBytes, BodyFailure};
+use roadstead_cache::fetch::blob_bytes::{BlobBytes, BodyFailure};
 use roadstead_proto::records::story::{Cause, Step};
 use roadstead_storage::blob::SignedUrl;
 

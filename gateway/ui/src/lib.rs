@@ -9,6 +9,7 @@ mod api;
 mod assets;
 mod browser;
 mod components;
+mod cookie_encryption;
 mod cross_site_forms;
 mod error;
 mod fields;
@@ -19,7 +20,6 @@ mod progress;
 mod search_text;
 mod security_headers;
 mod serve;
-mod session_cookie;
 mod sign_in;
 mod visit;
 

@@ -19,10 +19,10 @@ use tower::ServiceExt as _;
 
 use crate::api::{Api, InProcess};
 use crate::browser::{Browser, THEME, local_target};
+use crate::cookie_encryption::SESSION;
 use crate::cross_site_forms::is_same_origin;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::session_cookie::SESSION;
 use crate::sign_in::{self, SignInLink};
 use crate::visit::Visit;
 use crate::{assets, layout, pages, security_headers};

@@ -31,14 +31,9 @@ use crate::authentication::refused_password_backoff::{CredentialGuard, RefusedCr
 use crate::error::{UpstreamFault, transport_fault};
 use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
+use crate::requests::concurrency_limits::request_slots;
 use crate::requests::deadline::Deadline;
 use crate::requests::statistics::{RequestCounter, StatisticsSink};
-
-/// Concurrent requests to upstreams that wait for response headers.
-const REQUESTS_MAX: usize = 768;
-const REQUESTS_OF_A_GROUP_MAX: usize = 256;
-/// The same for one client and source.
-const REQUESTS_OF_A_CLIENT_MAX: usize = 128;
 
 pub(super) type ChallengeKey = (UpstreamId, SourceId, RepositoryName);
 
@@ -80,8 +75,7 @@ impl UpstreamClient {
         let (guard, refusals) = CredentialGuard::new(Arc::clone(&clock), metrics.clone());
         let guard = Arc::new(guard);
         let buffers = Arc::new(BufferBudget::default());
-        let requests = SourceLimits::new(REQUESTS_MAX, REQUESTS_OF_A_GROUP_MAX, REQUESTS_OF_A_CLIENT_MAX);
-        let requests = Arc::new(requests);
+        let requests = Arc::new(request_slots());
         let tokens = UpstreamTokens::new(
             Arc::clone(&requests),
             Arc::clone(&exchange),

@@ -15,7 +15,7 @@ use crate::Timing;
 use crate::raft::config::by_heartbeats;
 use crate::raft::{Group, Types};
 use crate::raft_group::name::GroupName;
-use crate::store::disk::Disk;
+use crate::store::full_disk::Disk;
 
 /// Knows whether this member leads, and whether it hears from the leader.
 pub(crate) struct Leadership {

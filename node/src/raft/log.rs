@@ -1,6 +1,6 @@
 //! The log as openraft reads and appends it.
 //!
-//! All changes of the file go through the [`writer`](super::writer), in order.
+//! All changes of the file go through the [`writer`](super::log_writer), in order.
 
 use std::fmt::Debug;
 use std::io;
@@ -11,7 +11,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use roadstead_proto::offload::offload;
 
-use super::writer::{LogOperation, Writer};
+use super::log_writer::{LogOperation, Writer};
 use super::{Entry, LogId, Types, Vote};
 use crate::raft::log_file::LogFile;
 use crate::store::files::failed;

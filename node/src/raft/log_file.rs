@@ -15,8 +15,8 @@ use super::codec::StoredValue;
 use super::compaction::Compactor;
 use super::{Entry, LogId, Vote};
 use crate::config::Compaction;
-use crate::store::disk::Disk;
 use crate::store::files::{Closed, OpenDatabase, damaged, failed, open_database};
+use crate::store::full_disk::Disk;
 use crate::store::keys::{COMMITTED, ENTRIES, FACTS, LOG_CACHE_BYTES, LOG_FILE, PURGED, VOTE};
 
 /// The log file, together with changes that are not written yet.

@@ -11,8 +11,8 @@ use redb::{ReadableDatabase as _, ReadableTable as _};
 use super::*;
 use crate::config::Compaction;
 use crate::raft::codec::StoredValue as _;
-use crate::store::disk::Disk;
 use crate::store::files::Closed;
+use crate::store::full_disk::Disk;
 use crate::store::keys::ENTRIES;
 use crate::testing::power::Power;
 

@@ -4,7 +4,7 @@ use openraft::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::disk::Disk;
+use crate::store::full_disk::Disk;
 use crate::store::keys::{PART_SUFFIX, SNAPSHOT_FILE};
 
 /// Raft would stop if the builder returned an error.

@@ -8,13 +8,13 @@ pub(crate) mod compaction;
 pub(crate) mod config;
 pub(crate) mod log;
 pub(crate) mod log_file;
+pub(crate) mod log_writer;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod slow_members;
 pub(crate) mod snapshot;
 mod sync_guard;
 pub(crate) mod wire;
-pub(crate) mod writer;
 
 use std::fmt;
 

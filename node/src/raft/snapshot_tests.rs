@@ -5,7 +5,7 @@ use roadstead_state::table::Table;
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::disk::Disk;
+use crate::store::full_disk::Disk;
 use crate::store::state::StateFile;
 
 fn applied_state(index: u64) -> AppliedState {

@@ -8,7 +8,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use roadstead_rpc::pb::raft::v1 as pb;
 
-use crate::store::marker::{self, Marker};
+use crate::store::lock_and_format::{self, Marker};
 
 /// Generates a random, unique group name.
 pub(crate) fn new_name() -> io::Result<String> {
@@ -89,7 +89,10 @@ impl GroupName {
                 requested: name.to_owned(),
             }),
             _ => {
-                marker::write(&self.directory, &Marker { cluster: name.to_owned(), node: self.node, joined_after })?;
+                lock_and_format::write(
+                    &self.directory,
+                    &Marker { cluster: name.to_owned(), node: self.node, joined_after },
+                )?;
                 self.joined_after.store(joined_after, Ordering::SeqCst);
                 let _ = self.name.set(name.to_owned());
                 Ok(())

@@ -12,7 +12,7 @@ use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 use roadstead_rpc::pb::raft::v1 as pb;
 use tokio::sync::oneshot;
 
-use super::disk::Disk;
+use super::full_disk::Disk;
 use super::keys::{FACTS, FORMAT, PART_SUFFIX};
 
 /// Converts any failure of the store to the `io::Error` that openraft expects. The cause stays in the error chain.

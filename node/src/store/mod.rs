@@ -2,10 +2,10 @@
 //!
 //! Which tables the rows belong to, and their keys and values, is in `roadstead_state::table`.
 
-pub(crate) mod disk;
 pub(crate) mod file_access;
 pub(crate) mod files;
+pub(crate) mod full_disk;
 pub(crate) mod keys;
-pub(crate) mod marker;
+pub(crate) mod lock_and_format;
 pub(crate) mod rows;
 pub(crate) mod state;

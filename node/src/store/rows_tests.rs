@@ -5,8 +5,8 @@ use roadstead_state::memory::MemoryRows;
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::disk::Disk;
 use crate::store::files::failed;
+use crate::store::full_disk::Disk;
 use crate::store::state::{AppliedState, StateFile};
 
 #[derive(Debug, Clone)]

@@ -17,8 +17,8 @@ use prost::Message;
 use redb::{Durability, ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 use roadstead_rpc::pb::raft::v1 as pb;
 
-use super::disk::Disk;
 use super::files::{Closed, OpenDatabase, failed, open_database, part_of, replace};
+use super::full_disk::Disk;
 use super::keys::{APPLIED, FACTS, MEMBERSHIP, ROWS, STATE_CACHE_BYTES, STATE_FILE};
 use super::rows::{ReadRows, WriteRows};
 

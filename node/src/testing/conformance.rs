@@ -12,10 +12,10 @@ use crate::Compaction;
 use crate::raft::Types;
 use crate::raft::log::LogStore;
 use crate::raft::log_file::LogFile;
+use crate::raft::log_writer::Writer;
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::Snapshots;
-use crate::raft::writer::Writer;
-use crate::store::disk::Disk;
+use crate::store::full_disk::Disk;
 use crate::store::state::StateFile;
 use crate::watch::Publisher;
 

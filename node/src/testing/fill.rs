@@ -27,8 +27,8 @@ use roadstead_state::read;
 use roadstead_state::rows::{RowsError, RowsMut as _};
 use roadstead_state::table::{self, Table};
 
-use crate::store::disk::Disk;
 use crate::store::files::{damaged, failed};
+use crate::store::full_disk::Disk;
 use crate::store::rows::WriteRows;
 use crate::store::state::StateFile;
 

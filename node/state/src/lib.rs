@@ -174,12 +174,14 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::DeleteClaimRule(id) => configuration::identity_providers::delete_rule(context, *id),
         Command::PutGitLab { url, rules } => configuration::identity_providers::put_gitlab(context, url, rules),
         Command::DeleteGitLab => configuration::identity_providers::delete_gitlab(context),
-        Command::CreateCleanupPolicy { group, settings } => cache::cleanup::create(context, *group, *settings),
-        Command::UpdateCleanupPolicy(update) => cache::cleanup::update(context, update),
-        Command::DeleteCleanupPolicy(group) => cache::cleanup::delete(context, *group),
-        Command::BeginCleanup { group, keep } => cache::cleanup::begin(context, *group, *keep),
-        Command::DropUnused { group, run, confirmed } => cache::cleanup::step(context, *group, *run, *confirmed, false),
-        Command::EndCleanup(end) => cache::cleanup::end(context, end),
+        Command::CreateCleanupPolicy { group, settings } => cache::cleanup_runs::create(context, *group, *settings),
+        Command::UpdateCleanupPolicy(update) => cache::cleanup_runs::update(context, update),
+        Command::DeleteCleanupPolicy(group) => cache::cleanup_runs::delete(context, *group),
+        Command::BeginCleanup { group, keep } => cache::cleanup_runs::begin(context, *group, *keep),
+        Command::DropUnused { group, run, confirmed } => {
+            cache::cleanup_runs::step(context, *group, *run, *confirmed, false)
+        }
+        Command::EndCleanup(end) => cache::cleanup_runs::end(context, end),
         Command::OpenSession(registration) => leases::open_session(context, registration),
         Command::EndSessions(ids) => leases::end_sessions(context, ids),
         Command::Acquire(request) => leases::acquire(context, request),

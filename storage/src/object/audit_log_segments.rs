@@ -15,7 +15,8 @@ use super::tier::ObjectTier;
 use crate::error::{Operation, StorageError};
 use crate::key::{self, SegmentName};
 use crate::object::error::without_object;
-use crate::object::shared_state::Inner;
+use crate::object::format_marker::check_present;
+use crate::object::handle::Inner;
 
 /// A stored segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +77,7 @@ impl Segments {
         let response = match self.0.store.get(&key::segment_path(name)).await {
             Ok(response) => response,
             Err(object_store::Error::NotFound { .. }) => {
-                self.0.check_present(Operation::Get).await?;
+                check_present(&self.0.store, Operation::Get).await?;
                 return Err(SegmentError::Missing(name.clone()));
             }
             Err(error) => return Err(without_object(Operation::Get, error).into()),
@@ -96,7 +97,7 @@ impl Segments {
         let segments: Result<Vec<Segment>, _> = segments.try_collect().await;
         let mut segments = segments.map_err(|error| without_object(Operation::List, error))?;
         if segments.is_empty() {
-            self.0.check_present(Operation::List).await?;
+            check_present(&self.0.store, Operation::List).await?;
         }
         segments.sort_unstable_by(|first, second| first.name.cmp(&second.name));
         Ok(segments)

@@ -9,8 +9,8 @@ use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 
+use super::handle::Inner;
 use super::list::modified;
-use super::shared_state::Inner;
 use crate::key;
 
 /// Removes the leftovers that were last written before this time. A failure is logged, and the next call tries again.

@@ -14,7 +14,8 @@ use crate::blob::{ListedObject, ListingScope};
 use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::object::error::without_object;
-use crate::object::shared_state::Inner;
+use crate::object::format_marker::check_present;
+use crate::object::handle::Inner;
 
 type ObjectListing = BoxStream<'static, Result<ListedObject, StorageError>>;
 
@@ -35,7 +36,7 @@ pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
     futures::stream::try_unfold(state, |(mut objects, inner)| async move {
         match (objects.try_next().await?, inner) {
             (Some(object), _) => Ok(Some((object, (objects, None)))),
-            (None, Some(inner)) => inner.check_present(Operation::List).await.map(|()| None),
+            (None, Some(inner)) => check_present(&inner.store, Operation::List).await.map(|()| None),
             (None, None) => Ok(None),
         }
     })

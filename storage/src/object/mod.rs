@@ -4,25 +4,28 @@
 //! log are stored beside the objects, as [`Segments`].
 
 mod audit_log_segments;
-mod blocks;
 mod buffer_pool;
 mod cloud_error;
 mod error;
+mod format_marker;
+mod handle;
 mod leftovers;
 mod list;
 mod local;
+mod multipart_upload;
 mod one_writer_per_key;
+mod options;
 mod read;
-mod shared_state;
 mod stored_checksums;
 mod tier;
-mod upload;
+mod verify_blocks;
 mod write;
 
 pub use crate::key::SegmentName;
 pub use audit_log_segments::{Segment, SegmentError, Segments};
 pub(crate) use error::{advised, without_object};
+pub use format_marker::BackendError;
 pub use local::LocalError;
-pub use shared_state::{BackendError, Options};
+pub use options::Options;
 pub(crate) use tier::Bucket;
 pub use tier::ObjectTier;

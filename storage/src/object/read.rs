@@ -16,13 +16,13 @@ use object_store::ObjectStoreExt as _;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 
-use super::blocks::{BlockCheck, Blocks};
 use super::stored_checksums;
+use super::verify_blocks::{BlockCheck, Blocks};
 use crate::blob::{BlobStream, check_range};
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, StorageError};
 use crate::key;
-use crate::object::shared_state::Inner;
+use crate::object::handle::Inner;
 
 pub(super) async fn get(
     inner: &Arc<Inner>,

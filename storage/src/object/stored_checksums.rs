@@ -5,12 +5,12 @@ use std::sync::Arc;
 use object_store::ObjectStoreExt as _;
 use roadstead_proto::cache::entry::ObjectKey;
 
-use super::blocks::Blocks;
+use super::verify_blocks::Blocks;
 use crate::checksums::{Checksums, ChecksumsError, encoded_len};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::key;
 use crate::object::error::translate;
-use crate::object::shared_state::Inner;
+use crate::object::handle::Inner;
 
 /// Returns the checksums of a large object, from memory or from the store.
 pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>, StorageError> {

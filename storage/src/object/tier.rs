@@ -15,9 +15,11 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 
+use super::format_marker::{BackendError, check_marker, check_marker_text, check_present, marker_text};
+use super::handle::Inner;
 use super::local::LocalDirectory;
-use super::shared_state::{BackendError, Inner, Options, check_marker_text, marker_text};
-use super::{list, read, upload, write};
+use super::options::Options;
+use super::{list, multipart_upload, read, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError, TaskAborted};
@@ -77,7 +79,7 @@ impl ObjectTier {
 
     /// Checks that the store has the layout of this release. Marks an empty store as such.
     pub(crate) async fn check_layout(&self) -> Result<(), BackendError> {
-        self.inner.check_marker().await
+        check_marker(&self.inner.store).await
     }
 
     /// Signs no more URLs, because the store rejects them.
@@ -86,7 +88,7 @@ impl ObjectTier {
     }
 
     async fn checked(inner: Inner) -> Result<Self, BackendError> {
-        inner.check_marker().await?;
+        check_marker(&inner.store).await?;
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -140,7 +142,7 @@ impl BlobStore for ObjectTier {
 
     async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
         super::leftovers::remove(&self.inner, begun_before).await;
-        upload::abort_unfinished(&self.inner, begun_before).await
+        multipart_upload::abort_unfinished(&self.inner, begun_before).await
     }
 
     async fn claim(&self, owner: &str) -> Result<String, StorageError> {
@@ -166,7 +168,7 @@ impl BlobStore for ObjectTier {
 
     async fn probe(&self) -> Result<(), StorageError> {
         let result = async {
-            self.inner.check_present(Operation::Probe).await?;
+            check_present(&self.inner.store, Operation::Probe).await?;
             let written = self.inner.store.put(&key::PROBE.into(), marker_text().into()).await;
             written.map(drop).map_err(|error| without_object(Operation::Probe, error))
         };

@@ -26,14 +26,14 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
 use super::one_writer_per_key::KeyGuard;
-use super::{stored_checksums, upload};
+use super::{multipart_upload, stored_checksums};
 use crate::blob::{ObjectStat, PutBody};
 use crate::checksums::ChecksumBuilder;
 use crate::error::{Operation, Rejection, StorageError, TaskAborted};
 use crate::key;
 use crate::object::error::{from_file_error, translate};
-use crate::object::shared_state::Inner;
-use crate::parts::part_at;
+use crate::object::handle::Inner;
+use crate::part_sizes::part_at;
 use crate::temp_file::TempFile;
 
 /// Smaller pieces are copied together. Otherwise a slow body would become a list of thousands of small slices, each of
@@ -226,7 +226,7 @@ impl UploadWork {
     async fn send_part(&mut self, inner: &Inner) -> Result<(), StorageError> {
         let failed = |error| translate(Operation::Put, &self.key, error);
         if self.upload.is_none() {
-            let handle = upload::begin(inner, &self.key).await.map_err(failed)?;
+            let handle = multipart_upload::begin(inner, &self.key).await.map_err(failed)?;
             self.upload = Some(Upload { handle, parts: JoinSet::new() });
         }
         if let Some(upload) = &mut self.upload {

@@ -10,13 +10,13 @@ use object_store::memory::InMemory;
 use opentelemetry::metrics::{Meter, MeterProvider as _, NoopMeterProvider};
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::config::Config;
+use roadstead_storage::digest_check::VerifiedStore;
 use roadstead_storage::memory_tier::{Memory, TieredStore};
 use roadstead_storage::object::{ObjectTier, Options};
 use roadstead_storage::open;
 use roadstead_storage::testing::faulty::FaultyStore;
 use roadstead_storage::testing::sample::checksum_keys;
 use roadstead_storage::testing::suite::Subject;
-use roadstead_storage::verified::VerifiedStore;
 use tempfile::TempDir;
 
 pub(crate) const MIB: u64 = 1 << 20;

@@ -4,8 +4,6 @@
 //! A JWT identifies the principal and holds no permissions. Group and role are looked up on every request, so that
 //! revoking a token or removing a rule takes effect at once, also for JWTs that were issued before. A JWT contains no
 //! secret.
-//!
-//! The JWT in the session of a person has another audience. It is the only one that the management API accepts.
 
 use std::time::Duration;
 
@@ -23,11 +21,7 @@ use super::scope::Scopes;
 
 /// The `service` in challenges and the `aud` of JWTs (management contract).
 pub const SERVICE: &str = "dependency_proxy";
-const SESSION_AUDIENCE: &str = "web_interface";
 const ISSUER: &str = "roadstead";
-
-/// How long a session of the web interface lasts: a working day.
-pub const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 
 /// The principal that a JWT was issued to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,15 +123,7 @@ pub fn issue(
     sign(signing, grant, SERVICE, lifetime, now)
 }
 
-/// Signs the JWT for the session of a person.
-///
-/// # Errors
-/// If no signing key is active.
-pub fn issue_for_session(signing: &SigningKeys, grant: &JwtGrant, now: Timestamp) -> Result<Secret, NoSigningKey> {
-    sign(signing, grant, SESSION_AUDIENCE, SESSION_LIFETIME, now)
-}
-
-fn sign(
+pub(super) fn sign(
     signing: &SigningKeys,
     grant: &JwtGrant,
     audience: &str,
@@ -180,13 +166,7 @@ pub fn verify(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<V
     verify_for(SERVICE, signing, token, now)
 }
 
-/// Verifies the JWT of a session, and that it has not expired.
-pub fn verify_session(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
-    let is_current = |end: Timestamp| now < end && end.since(now) <= SESSION_LIFETIME + limits::JWT_LEEWAY;
-    verify_for(SESSION_AUDIENCE, signing, token, now).filter(|jwt| is_current(jwt.expires_at))
-}
-
-fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
+pub(super) fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
     let header = jsonwebtoken::decode_header(token.expose()).ok()?;
     let key: SigningKeyId = header.kid?.parse().ok()?;
     let mut validation = Validation::new(Algorithm::EdDSA);

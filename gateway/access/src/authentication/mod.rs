@@ -14,6 +14,7 @@ pub mod first_signing_key;
 pub mod jwt;
 pub mod scope;
 pub mod tokens_without_nodes;
+pub mod web_session;
 
 use roadstead_api::PrincipalLine;
 use std::net::IpAddr;
@@ -308,7 +309,7 @@ impl Authenticator {
         now: Timestamp,
     ) -> Result<AuthenticatedPrincipal, AuthError> {
         if CredentialKind::of(token.expose()) == CredentialKind::Jwt
-            && let Some(VerifiedJwt { grant, expires_at, .. }) = jwt::verify_session(&snapshot.signing, token, now)
+            && let Some(VerifiedJwt { grant, expires_at, .. }) = web_session::verify(&snapshot.signing, token, now)
         {
             let subject = (&grant.subject, grant.admission);
             return AuthenticatedPrincipal::of_job(subject, &grant.name, Some(expires_at), snapshot)

@@ -3,17 +3,17 @@
 mod claims;
 pub mod code_flow;
 mod discovery;
-mod gitlab;
+mod gitlab_job_tokens;
 pub(crate) mod job;
-mod jwks;
-mod keys;
+mod jwks_cache;
+mod key_algorithms;
 mod oidc_id_tokens;
 mod request;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use gitlab::GitLabJobs;
+use gitlab_job_tokens::GitLabJobs;
 use oidc_id_tokens::IdTokens;
 use roadstead_base::config::OidcClient;
 use roadstead_base::http_exchange::HttpExchange;

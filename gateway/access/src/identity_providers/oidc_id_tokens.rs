@@ -23,8 +23,8 @@ use serde_json::Value;
 use tracing::info;
 
 use super::claims::{self, Claims};
-use super::jwks::{KeyFreshness, KeySource, KeysUnavailable, ProviderKeys};
-use super::keys::{KeyNotFound, KeySet};
+use super::jwks_cache::{KeyFreshness, KeySource, KeysUnavailable, ProviderKeys};
+use super::key_algorithms::{KeyNotFound, KeySet};
 use crate::authentication::error::AuthError;
 use crate::authentication::jwt::Subject;
 use crate::identity_providers::job::Job;

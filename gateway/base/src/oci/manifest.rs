@@ -5,10 +5,13 @@ use std::fmt;
 use roadstead_proto::cache::entry::{ContentKind, Descriptor};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::{self, MediaType};
-use roadstead_proto::limits;
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+
+/// Most descriptors of a manifest in the metadata. Images have at most 127 layers, and the largest indexes and artifacts some
+/// hundred entries.
+const DESCRIPTORS_PER_MANIFEST: usize = 1000;
 
 /// Most descriptors that are read of one manifest. A 4 MiB manifest could name 40,000.
 const MANIFEST_DESCRIPTORS_MAX: usize = 4096;
@@ -79,7 +82,7 @@ fn descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
     Some(Descriptor { digest, size: child.size, media_type, kind })
 }
 
-/// The children that a manifest names, as they are recorded: at most [`limits::DESCRIPTORS_PER_MANIFEST`]. Invalid ones are
+/// The children that a manifest names, as they are recorded: at most [`DESCRIPTORS_PER_MANIFEST`]. Invalid ones are
 /// skipped. Others can be pulled too, but it is not known which upstream names them.
 pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
@@ -91,7 +94,7 @@ pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
         .chain(outline.layers.unwrap_or_default().0)
         .chain(outline.blobs.unwrap_or_default().0);
     let blobs = blobs.map(|child| descriptor(child, ContentKind::Blob));
-    manifests.chain(blobs).flatten().take(limits::DESCRIPTORS_PER_MANIFEST).collect()
+    manifests.chain(blobs).flatten().take(DESCRIPTORS_PER_MANIFEST).collect()
 }
 
 /// The blobs that clients pull from the registry to get an image or artifact: not those that have another location. Some clients
@@ -337,7 +340,7 @@ mod tests {
     fn long_lists_are_truncated_without_parsing_the_rest() {
         let many =
             format!(r#"{{"layers":[{}]}}"#, vec![format!(r#"{{"digest":"{DIGEST}","size":2}}"#); 5000].join(","));
-        assert_eq!(children(many.as_bytes()).len(), limits::DESCRIPTORS_PER_MANIFEST);
+        assert_eq!(children(many.as_bytes()).len(), DESCRIPTORS_PER_MANIFEST);
         assert_eq!(remote_blobs(many.as_bytes()).len(), MANIFEST_DESCRIPTORS_MAX);
         let deep = format!(r#"{{"layers":{}}}"#, "[".repeat(1_000_000));
         assert!(children(deep.as_bytes()).is_empty());

@@ -24,7 +24,7 @@ use roadstead_proto::trace;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::blob_source::{BlobBytes, BlobSource, BodyFailure};
+use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure};
 use super::blobs::Blobs;
 use super::error::FetchError;
 use super::in_flight::error::DownloadError;

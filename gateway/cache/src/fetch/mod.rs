@@ -4,7 +4,7 @@
 //! coordinator decides whether the bytes come from the upstream or from another gateway. They are verified on their way into a
 //! [`spool`], which each client reads at its own pace. At the end, [`record`] stores the object and records it in the metadata.
 
-pub mod blob_source;
+pub mod blob_bytes;
 mod blob_target;
 pub mod blobs;
 pub mod client_body;

@@ -1,7 +1,7 @@
 //! Lists of a repository: cached for a minute, requested once for all clients, and served stale while an upstream is
 //! unavailable.
 //!
-//! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`. `roadstead_gateway::pull::tags` divides the
+//! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`. `roadstead_gateway::pull::tag_list` divides the
 //! list into pages for clients.
 
 mod referrers;

@@ -40,9 +40,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::audited_requests::is_audited;
 use super::body::AuditedBody;
-use super::log::AuditLog;
-use super::read::{AuditFilter, AuditPage, AuditReader, AuditSearch};
+use super::log::{AUDIT_QUEUE, AuditLog};
+use super::read::{
+    AUDIT_QUERIES_PER_GROUP_MAX, AUDIT_READ_FILES_MAX, AUDIT_READ_TIMEOUT, AuditFilter, AuditPage, AuditReader,
+    AuditSearch,
+};
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, ResolvedNames};
+use super::retention::AUDIT_KEPT_DAYS;
 use super::segment::SegmentFormat;
 use super::{AuditRetention, AuditSpace, AuditStorage, AuditTasks, RequestObserver, StoredDays, open, spool};
 
@@ -482,7 +486,7 @@ async fn the_oldest_files_are_dropped_if_the_spool_is_full() {
 #[tokio::test]
 async fn a_full_queue_drops_records_and_delays_no_pull() {
     let fixture = fixture().await;
-    for _ in 0..limits::AUDIT_QUEUE + 3 {
+    for _ in 0..AUDIT_QUEUE + 3 {
         fixture.record_pull("a/b:1", 1);
     }
     assert!(
@@ -495,7 +499,7 @@ async fn a_full_queue_drops_records_and_delays_no_pull() {
 async fn anonymous_pulls_leave_room_in_the_queue() {
     let (log, mut events) =
         AuditLog::new(Arc::new(ManualClock::at(NOON)), AuditMetrics::new(&Telemetry::new().unwrap().meter()));
-    for principal in std::iter::repeat_n(Principal::Anonymous, limits::AUDIT_QUEUE).chain([ci()]) {
+    for principal in std::iter::repeat_n(Principal::Anonymous, AUDIT_QUEUE).chain([ci()]) {
         log.pull(AuditedPull { principal, ..audited_pull("a/b:1", Method::GET) }, outcome(200, "hit"), 1);
     }
     assert!(std::iter::from_fn(|| events.try_recv().ok()).any(|event| event.is_signed_in()));
@@ -528,7 +532,7 @@ async fn remaining_records_are_uploaded_and_counted_at_shutdown() {
 #[tokio::test]
 async fn segments_past_their_retention_time_are_deleted() {
     let fixture = fixture().await;
-    let days = [TODAY.before(limits::AUDIT_KEPT_DAYS + 1), TODAY.before(limits::AUDIT_KEPT_DAYS), TODAY];
+    let days = [TODAY.before(AUDIT_KEPT_DAYS + 1), TODAY.before(AUDIT_KEPT_DAYS), TODAY];
     for day in days {
         let name = SegmentName::new(day, "gw-000000000000001-1.jsonl").unwrap();
         fixture.segments.put(&name, Bytes::from_static(b"{}\n")).await.unwrap();
@@ -730,7 +734,7 @@ async fn records_are_filtered_by_time() {
 #[tokio::test]
 async fn a_query_that_reads_too_much_reports_how_far_it_got() {
     let fixture = fixture().await;
-    let files = limits::AUDIT_READ_FILES_MAX as u64 + 10;
+    let files = AUDIT_READ_FILES_MAX as u64 + 10;
     for minute in 0..files {
         let at = TODAY.start().after(Duration::from_secs(minute * 60));
         // The second record is exactly at the millisecond at which a query may stop.
@@ -756,7 +760,7 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
     let query = AuditSearch { take: 2400, ..all_records() };
     let newest = AuditSearch { take: 20, ..all_records() };
     // Two queries run. The next two start when those time out, and the last two have waited too long by then.
-    let slow = (0..3 * limits::AUDIT_QUERIES_PER_GROUP_MAX).map(|_| fixture.reader.read(GroupId(1), &query));
+    let slow = (0..3 * AUDIT_QUERIES_PER_GROUP_MAX).map(|_| fixture.reader.read(GroupId(1), &query));
     let other = async {
         gate.arrival().await;
         images(&fixture.reader.read(GroupId(2), &newest).await.unwrap())
@@ -764,8 +768,8 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
     let began = tokio::time::Instant::now();
     let ((outcome, at), slow) = tokio::join!(other.map(|page| (page, began.elapsed())), join_all(slow));
     assert_eq!(outcome, all[..20]);
-    assert!(at < limits::AUDIT_READ_TIMEOUT, "{at:?}");
-    assert!(began.elapsed() < 3 * limits::AUDIT_READ_TIMEOUT, "{:?}", began.elapsed());
+    assert!(at < AUDIT_READ_TIMEOUT, "{at:?}");
+    assert!(began.elapsed() < 3 * AUDIT_READ_TIMEOUT, "{:?}", began.elapsed());
     let page = slow.into_iter().next().unwrap().unwrap();
     let back_to = page.looked_back_to.expect("the query read everything");
     assert!(page.records.len() > 1000 && images(&page) == all[..page.records.len()]);

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use roadstead_access::authentication::Principal;
 use roadstead_base::metrics::AuditMetrics;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::limits;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use tokio::sync::mpsc;
 
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, UNKNOWN};
+
+/// Most audit records that wait to be written, some 500 bytes each. Further ones are dropped: a pull never waits for its record.
+pub(super) const AUDIT_QUEUE: usize = 16_384;
 
 #[derive(Debug, Clone)]
 pub(super) enum AuditEvent {
@@ -51,7 +53,7 @@ pub struct AuditLog {
 impl AuditLog {
     /// Returns the log and the receiver for its writer.
     pub(super) fn new(clock: Arc<dyn Clock>, metrics: AuditMetrics) -> (Self, mpsc::Receiver<AuditEvent>) {
-        let (events, records) = mpsc::channel(limits::AUDIT_QUEUE);
+        let (events, records) = mpsc::channel(AUDIT_QUEUE);
         (Self { events, clock, metrics }, records)
     }
 
@@ -85,7 +87,7 @@ impl AuditLog {
 
     fn send(&self, event: AuditEvent) {
         // Anonymous pulls leave a quarter of the queue to the others.
-        let has_room = event.is_signed_in() || self.events.capacity() > limits::AUDIT_QUEUE / 4;
+        let has_room = event.is_signed_in() || self.events.capacity() > AUDIT_QUEUE / 4;
         if !has_room || self.events.try_send(event).is_err() {
             self.metrics.dropped("queue", 1);
         }

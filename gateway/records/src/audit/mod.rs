@@ -1,7 +1,7 @@
 //! The audit log: every pull and every change, as a line of JSON.
 //!
 //! A request or change puts a record into a queue. One task writes the records to files on the local disk, and another uploads each
-//! closed file to the object store as a segment. A search reads both. The retention time and the size of a segment are in
+//! closed file to the object store as a segment. A search reads both. The size and the age of a segment are limited in
 //! `roadstead_proto::limits` (`AUDIT_…`).
 //!
 //! # What can be lost

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use roadstead_api::{Record, RecordBody, RecordKind};
@@ -25,6 +26,13 @@ use super::segment_cache::{AuditFiles, SegmentSource};
 use super::tail::{SegmentTail, is_pull, time_of};
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::metrics::AuditMetrics;
+
+/// Most files that one audit query reads: eight hours of a gateway that writes one a minute.
+pub(super) const AUDIT_READ_FILES_MAX: usize = 500;
+/// How long an audit query may run: half the usual timeout of proxies. The response then contains the position that the search reached.
+pub(super) const AUDIT_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Most concurrent audit queries of one group, so that long queries do not block other groups.
+pub(super) const AUDIT_QUERIES_PER_GROUP_MAX: usize = 2;
 
 /// Most bytes that a query reads.
 const AUDIT_READ_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -205,7 +213,7 @@ struct ScanState {
 
 impl AuditReader {
     pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: AuditMetrics) -> Self {
-        let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, limits::AUDIT_QUERIES_PER_GROUP_MAX);
+        let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX);
         Self { files: AuditFiles::new(dir, segments, format, metrics), slots }
     }
 
@@ -214,13 +222,13 @@ impl AuditReader {
     /// # Errors
     /// If the spool or the object store cannot be read, or too many other queries are running.
     pub async fn read(&self, group: GroupId, query: &AuditSearch) -> Result<AuditPage, ReadError> {
-        let slot = timeout(limits::AUDIT_READ_TIMEOUT, self.slots.take(&group));
+        let slot = timeout(AUDIT_READ_TIMEOUT, self.slots.take(&group));
         let _slot = slot.await.map_err(|_| ReadError::Busy)?;
         // One record more than the page shows whether another page follows.
         let max_records = query.skip.saturating_add(query.take).saturating_add(1).min(limits::AUDIT_RECORDS_MAX + 1);
         let mut state =
             ScanState { newest: NewestRecords { max_records, records: BTreeMap::new() }, back_to: query.to };
-        let is_complete = match timeout(limits::AUDIT_READ_TIMEOUT, self.scan(query, &mut state)).await {
+        let is_complete = match timeout(AUDIT_READ_TIMEOUT, self.scan(query, &mut state)).await {
             Ok(scanned) => scanned?,
             Err(_) => false,
         };
@@ -247,7 +255,7 @@ impl AuditReader {
                 if state.newest.excludes_before(source.end()) {
                     return Ok(true);
                 }
-                if files >= limits::AUDIT_READ_FILES_MAX || bytes >= AUDIT_READ_BYTES_MAX {
+                if files >= AUDIT_READ_FILES_MAX || bytes >= AUDIT_READ_BYTES_MAX {
                     return Ok(false);
                 }
                 let Some(read) = reads.next().await else { break };

@@ -19,6 +19,9 @@ use super::record::ChangeRecord;
 use super::space_limit::{AuditSpace, stored_size};
 use super::spool::first_record_at;
 
+/// How many days the audit log is kept: as long as the statistics.
+pub(super) const AUDIT_KEPT_DAYS: u32 = limits::STATISTICS_KEPT_DAYS;
+
 /// Concurrent deletions. A bucket takes some 50 ms for each.
 const DELETIONS: usize = 16;
 
@@ -49,7 +52,7 @@ impl AuditRetention {
         let limit = self.space.limit();
         self.measure(today, days).await?;
         let mut stored: u64 = days.0.values().sum();
-        let oldest = Day::of(self.clock.confirmed().unwrap_or_default()).before(limits::AUDIT_KEPT_DAYS);
+        let oldest = Day::of(self.clock.confirmed().unwrap_or_default()).before(AUDIT_KEPT_DAYS);
         // Days of a clock that was ahead would outlast all others. If space is short, they go first.
         let is_future = |day: Day| self.clock.confirmed().is_some() && day > today.after(1);
         let mut in_order: Vec<_> = days.0.iter_mut().collect();

@@ -10,13 +10,15 @@ use roadstead_proto::cache::entry::{EntryRef, Touch};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, TokenId};
 use roadstead_proto::configuration::token::TokenUse;
-use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
+
+/// How often access counts are sent to the metadata.
+const TOUCH_EVERY: Duration = Duration::from_secs(5);
 
 /// With this many distinct entries, the counts are sent early. Beyond twice as many, new entries are not counted.
 const TOUCH_BATCH_MAX: usize = 10_000;
@@ -37,7 +39,7 @@ struct EntryUses {
 
 impl Buffer for EntryUses {
     const CONTENT: &'static str = "download counts";
-    const INTERVAL: Duration = limits::TOUCH_EVERY;
+    const INTERVAL: Duration = TOUCH_EVERY;
 
     fn is_due(&self) -> bool {
         self.uses.len() >= TOUCH_BATCH_MAX
@@ -62,7 +64,7 @@ struct TokenUses(HashMap<TokenId, Timestamp>);
 
 impl Buffer for TokenUses {
     const CONTENT: &'static str = "the last uses of tokens";
-    const INTERVAL: Duration = limits::TOUCH_EVERY;
+    const INTERVAL: Duration = TOUCH_EVERY;
 
     fn take_commands(&mut self) -> Vec<Command> {
         let uses: Vec<_> = self.0.drain().map(|(token, used_at)| TokenUse { token, used_at }).collect();

@@ -4,7 +4,7 @@
 //! gateway can read it, and a sign-in writes no metadata. Each request checks the token or the claim rule again, so revoking it ends
 //! the session. A sign-out is a row in the metadata that each request looks up.
 
-mod link;
+mod first_start_link;
 mod provider;
 
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use roadstead_api::v1;
 use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 
-pub use self::link::SignInLink;
+pub use self::first_start_link::SignInLink;
 use crate::api::Api;
 use crate::browser::{Browser, local_target};
 use crate::components::Command;
+use crate::cookie_encryption::SESSION;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::layout;
-use crate::session_cookie::SESSION;
 use crate::visit::Visit;
 
 pub const PATH: &str = "/ui/sign-in";
@@ -41,7 +41,7 @@ const NOT_SIGNED_OUT: &str = "This browser is signed out, but copies of its cook
 /// Routes that need no session.
 pub fn routes(link: Option<SignInLink>, backend: &Backend) -> Router {
     let routes = Router::new().route(PATH, get(show).post(with_token)).route(SIGN_OUT, post(sign_out));
-    routes.merge(provider::routes()).merge(link::routes(link, backend.clock.now()))
+    routes.merge(provider::routes()).merge(first_start_link::routes(link, backend.clock.now()))
 }
 
 #[derive(Template)]

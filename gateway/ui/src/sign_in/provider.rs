@@ -14,10 +14,10 @@ use roadstead_proto::configuration::secret::Secret;
 
 use crate::api::Api;
 use crate::browser::Browser;
+use crate::cookie_encryption::{ATTEMPT, Unsealed};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::layout;
-use crate::session_cookie::{ATTEMPT, Unsealed};
 
 /// A link leads here. The policy `form-action 'self'` would block the redirect after a form.
 pub const PATH: &str = "/ui/sign-in/oidc";

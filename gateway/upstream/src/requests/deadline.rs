@@ -9,9 +9,7 @@ use roadstead_proto::configuration::upstream::SourceId;
 use tokio::time::Instant;
 
 use crate::error::UpstreamFault;
-
-/// Longest time that a request waits for its turn in this gateway.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::requests::concurrency_limits::QUEUE_TIMEOUT;
 
 /// How much later than its deadline a request may notice it. Two timers for the same time fire in any order.
 const TIMER_MARGIN: Duration = Duration::from_millis(50);

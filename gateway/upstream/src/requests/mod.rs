@@ -2,6 +2,7 @@
 
 pub mod blob_requests;
 pub(crate) mod classify_response;
+pub(crate) mod concurrency_limits;
 pub mod connection_test;
 pub mod deadline;
 mod headers;

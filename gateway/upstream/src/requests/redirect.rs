@@ -8,11 +8,13 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::{AsciiSet, percent_encode};
 use roadstead_base::http_exchange::{HttpResponse, ReferredBy};
 use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_proto::limits;
 use serde_json::Value;
 use url::{Position, Url};
 
 use crate::error::UpstreamFault;
+
+/// Most redirects followed for one request (registries send one or two).
+const UPSTREAM_REDIRECTS_MAX: usize = 5;
 
 /// The address of the next request in a chain of redirects.
 pub(crate) struct RedirectChain {
@@ -36,7 +38,7 @@ impl RedirectChain {
         self.url = redirect_target(&self.url, &redirect.headers)?;
         self.referred_by = Some(ReferredBy(redirect.remote));
         self.redirects += 1;
-        if self.redirects > limits::UPSTREAM_REDIRECTS_MAX {
+        if self.redirects > UPSTREAM_REDIRECTS_MAX {
             return Err(UpstreamFault::Redirect("too many redirects".to_owned()));
         }
         Ok(())

@@ -14,7 +14,7 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::outcome::{CleanupProgress, Outcome};
 
-use super::cleanup;
+use super::cleanup_runs;
 use crate::rows::{Row, Rows, RowsError, RowsMut, load, load_all};
 use crate::stored::references;
 use crate::table::{self, Table, id_key};
@@ -50,11 +50,11 @@ pub(crate) fn preview(rows: &dyn Rows, query: &PreviewQuery, revision: Revision)
 fn run(context: &mut Context<'_>, &PreviewQuery { group, keep, .. }: &PreviewQuery) -> Result<bool, ApplyError> {
     // The preview is independent of a cleanup that is running.
     context.rows.delete(Table::Cleanups, &id_key(group.0))?;
-    let Outcome::Cleaned(CleanupProgress { run, .. }) = cleanup::begin(context, group, Some(keep))? else {
+    let Outcome::Cleaned(CleanupProgress { run, .. }) = cleanup_runs::begin(context, group, Some(keep))? else {
         return Ok(true);
     };
     for _ in 0..PREVIEW_STEPS_MAX {
-        if matches!(cleanup::step(context, group, run, context.counters.now, true)?, Outcome::Cleaned(step) if step.is_complete)
+        if matches!(cleanup_runs::step(context, group, run, context.counters.now, true)?, Outcome::Cleaned(step) if step.is_complete)
         {
             return Ok(true);
         }

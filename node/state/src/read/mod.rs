@@ -4,7 +4,7 @@
 
 pub mod entries;
 pub(crate) mod objects;
-mod sharing;
+mod shared_content;
 mod single;
 pub mod statistics;
 
@@ -89,7 +89,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
             upstream: *id,
             access: content_access(rows, &upstream, &query.repository, &query.digest)?,
             descriptor: load(rows, Table::Descriptors, &key)?,
-            may_share: sharing::could_download(rows, &upstream, &query.digest)?,
+            may_share: shared_content::could_download(rows, &upstream, &query.digest)?,
         });
     }
     let location = location(rows, &query.digest, &query.region)?;

@@ -14,9 +14,9 @@
 //! - **No call outlives its deadline.** A node that hangs delays only a few calls, because the client remembers it.
 
 mod failure;
+mod hedged_reads;
 mod leader;
 mod members;
-mod nearest;
 mod probe;
 mod watch;
 
@@ -156,10 +156,11 @@ impl MetaStore for GrpcMeta {
             Consistency::Local => {
                 let deadline = Instant::now() + limits::META_LOCAL_TIMEOUT;
                 let min_timeout = if must_be_current { META_CONFIGURATION_ATTEMPT } else { Duration::ZERO };
-                match nearest::call(&self.members, deadline, min_timeout, send(self.highest_revision.revision())).await
+                match hedged_reads::call(&self.members, deadline, min_timeout, send(self.highest_revision.revision()))
+                    .await
                 {
                     Err(error) if error.all_are_behind && !must_be_current => {
-                        nearest::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
+                        hedged_reads::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
                     }
                     answer => answer?,
                 }
@@ -224,7 +225,7 @@ impl Leases for GrpcMeta {
             let request = bounded(message, remaining + limits::META_LOCAL_TIMEOUT, None);
             async move { leases_client(channel).await_release(request).await }
         };
-        let answer = nearest::wait(&self.members, until + limits::META_LOCAL_TIMEOUT, send).await?;
+        let answer = hedged_reads::wait(&self.members, until + limits::META_LOCAL_TIMEOUT, send).await?;
         Ok(answer.into_inner().released)
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Request, Streaming};
 
 use super::members::Members;
-use super::{HighestRevision, meta_client, nearest, undecodable};
+use super::{HighestRevision, hedged_reads, meta_client, undecodable};
 
 /// Events that a gateway buffers for a slow consumer. Further events wait at the member, which ends the watch of a
 /// consumer that is too slow.
@@ -32,7 +32,7 @@ pub(super) async fn open(
     // The call has no timeout, since it lasts as long as the watch.
     let send =
         |channel, _| async move { meta_client(channel).watch(Request::new(pb::WatchRequest { after: after.0 })).await };
-    let events = nearest::call(members, deadline, Duration::ZERO, send).await?.into_inner();
+    let events = hedged_reads::call(members, deadline, Duration::ZERO, send).await?.into_inner();
     let (sender, receiver) = mpsc::channel(WATCH_QUEUE);
     tokio::spawn(relay(events, sender, Arc::clone(highest_revision)));
     Ok(Watch::relay(receiver))

@@ -3,8 +3,8 @@
 //! The order is memory, metadata, a running download, a new download. An (upstream, repository) can use stored bytes or a
 //! running download only after its upstream has confirmed that it has the blob.
 
-mod candidates;
 mod reader;
+mod upstream_order;
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::trace;
 use tracing::{debug, warn};
 
-use self::candidates::BlobCandidates;
 pub use self::reader::BlobReader;
-use super::blob_source::BlobSource;
+use self::upstream_order::BlobCandidates;
+use super::blob_bytes::BlobSource;
 use super::blob_target::BlobTarget;
 use super::content_access::ContentAccessChecker;
 use super::error::FetchError;

@@ -12,7 +12,7 @@ use roadstead_storage::blob::{BlobStore, BlobStream, SignedUrl};
 use roadstead_storage::error::StorageError;
 use tracing::warn;
 
-use crate::fetch::blob_source::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
+use crate::fetch::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
 use crate::fetch::in_flight::ReadLimit;
 use crate::metadata_cache::MetadataCache;
 use crate::stored_objects::{StoredObjects, StoredRead};

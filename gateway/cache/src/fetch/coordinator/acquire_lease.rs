@@ -8,7 +8,6 @@ use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess};
 use roadstead_proto::cache::lease::{Holder, LeaseKey};
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::error::UpstreamAnswer;
@@ -21,6 +20,9 @@ use crate::fetch::content_access::ContentAccessChecker;
 use crate::fetch::in_flight::error::DownloadError;
 use crate::fetch::in_flight::{Download, DownloadState};
 use crate::metadata_cache::{AccessibleContent, MetadataCache};
+
+/// How long to wait for another gateway's lease to end before it is checked again.
+const HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long to wait for a lease holder that is unreachable but keeps its session alive. Longer than the session
 /// timeout, so that a gateway that is down loses its lease before this one downloads as well.
@@ -116,7 +118,7 @@ impl LeaseAcquirer {
         }
         let key = lease_key(&self.session, download);
         if has_no_listener {
-            self.session.ended(&key, &holder, limits::HOLDER_TIMEOUT).await;
+            self.session.ended(&key, &holder, HOLDER_TIMEOUT).await;
             return None;
         }
         match lost.filter(|lost| lost.token == holder.token).map(|lost| lost.at) {
@@ -126,7 +128,7 @@ impl LeaseAcquirer {
                 Some(State::Lead(Coordination::Uncoordinated))
             }
             // The holder may have just handed over. Then this gateway can acquire the lease.
-            Some(_) if self.session.ended(&key, &holder, limits::HOLDER_TIMEOUT).await => None,
+            Some(_) if self.session.ended(&key, &holder, HOLDER_TIMEOUT).await => None,
             lost_at => {
                 download.began_at(Revision(holder.token.0));
                 Some(State::Follow { holder, lost_at })

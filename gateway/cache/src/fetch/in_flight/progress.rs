@@ -1,7 +1,7 @@
 //! The states of a download, and how far each kind of reader may read.
 
 use roadstead_proto::cache::entry::BlobLocation;
-use roadstead_storage::parts::{BUCKET_PART_BYTES, part_at};
+use roadstead_storage::part_sizes::{BUCKET_PART_BYTES, part_at};
 use roadstead_upstream::error::UpstreamMiss;
 
 use super::error::DownloadError;

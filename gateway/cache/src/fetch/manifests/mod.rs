@@ -1,7 +1,5 @@
 //! Manifests: small, opaque documents. They are fetched whole and cached in memory under a separate budget.
 
-mod prefetch_trigger;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,9 +20,9 @@ use sha1::Digest as _;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-pub use self::prefetch_trigger::FirstServe;
 use super::error::{FetchError, upstream_fault};
 use super::other_regions::Regions;
+use super::prefetch::trigger::FirstServe;
 use super::record::{RecordTarget, Recorder, UnstoredManifest};
 use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
 use crate::metadata_cache::{AccessibleContent, MetadataCache};

@@ -10,6 +10,7 @@
 //! pauses while an upstream fails or results cannot be stored.
 
 mod select_blobs;
+pub mod trigger;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -128,7 +129,7 @@ impl Prefetcher {
 
     /// Queues the blobs of a manifest that was fetched from an upstream and is now served. Never waits: blobs that do
     /// not fit into the queue are dropped.
-    pub fn manifest_served(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &[u8]) {
+    fn queue_blobs(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &[u8]) {
         let Some(view) = permit.registry().upstream(upstream) else { return };
         let permit = permit.at(view);
         let since = self.clock.monotonic();

@@ -1,6 +1,9 @@
 use std::path::Path;
 
+use roadstead_base::config::AnonymousPull;
+
 use super::*;
+use crate::settings::anonymous_pull::anonymous_pull_at;
 use crate::settings::merged;
 
 const EXAMPLE: &str = include_str!("../../../deploy/config/serve.toml");
@@ -150,7 +153,7 @@ fn pulls_need_no_token_if_only_this_machine_reaches_the_address() {
         ("anonymous_pull = false", "127.0.0.1:1", Off),
     ] {
         let settings = settings(&[], text).unwrap();
-        assert_eq!(settings.anonymous_pull_at(address.parse().unwrap()), expected, "{text} at {address}");
+        assert_eq!(anonymous_pull_at(&settings, address.parse().unwrap()), expected, "{text} at {address}");
     }
 }
 

@@ -343,5 +343,5 @@ impl StorageBackend for DatabaseFile {
 }
 
 #[cfg(test)]
-#[path = "disk_tests.rs"]
+#[path = "full_disk_tests.rs"]
 mod tests;

@@ -22,7 +22,7 @@ use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::key;
 use crate::object::error::translate;
-use crate::object::shared_state::Inner;
+use crate::object::handle::Inner;
 
 /// Blocks per call to a blocking thread: enough to make the cost of the call negligible, and so few that a large read
 /// does not hold a whole chunk.

@@ -1,4 +1,4 @@
-//! State and checks that reads, writes and listings of one store share.
+//! The handle of an open store, which its reads, writes and listings share.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,78 +8,18 @@ use object_store::multipart::MultipartStore;
 use object_store::signer::Signer;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_proto::cache::entry::ObjectKey;
-use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
-use roadstead_proto::limits::BLOB_MAX_BYTES;
 use tokio::sync::Semaphore;
 
 use super::buffer_pool::Pool;
-use super::local::{LocalDirectory, LocalError};
+use super::format_marker::check_present;
+use super::local::LocalDirectory;
 use super::one_writer_per_key::Writers;
+use super::options::Options;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::memory_caches::ChecksumMemory;
-use crate::object::error::{advised, from_file_error, translate, without_object};
-use crate::parts::BUCKET_PART_BYTES;
-
-/// The marker is this text and the format version, in one line.
-const MARKER_PREFIX: &str = "roadstead-store ";
-
-pub(super) fn marker_text() -> String {
-    format!("{MARKER_PREFIX}{FORMAT_VERSION}\n")
-}
-
-/// A release must not write into a store that it cannot read.
-pub(super) fn check_marker_text(text: &[u8]) -> Result<(), BackendError> {
-    let version = str::from_utf8(text).ok().and_then(|text| text.strip_prefix(MARKER_PREFIX)?.trim_end().parse().ok());
-    Ok(OtherFormat::check(version.ok_or(BackendError::NotAStore)?)?)
-}
-
-/// Settings of the tier.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Options {
-    /// Size of the smallest parts of a multipart upload, in bytes. Large bodies have [larger ones](crate::parts).
-    pub part_bytes: usize,
-    /// Most parts of one upload that are sent concurrently.
-    pub parts_in_flight: usize,
-    /// Memory for the parts of all uploads, in bytes.
-    pub upload_bytes: u64,
-    /// Memory for cached checksums, in bytes.
-    pub checksum_bytes: u64,
-    /// Free-space floor of a local directory's disk, in bytes.
-    pub min_free_bytes: u64,
-    /// Size limit of one object in bytes. Ends bodies that never end by themselves.
-    pub object_bytes: u64,
-}
-
-impl Options {
-    /// For a local directory. Its writes are serialised, so a second concurrent part would only use memory, and a part
-    /// may be as small as one efficient write.
-    pub fn local(upload_bytes: u64, checksum_bytes: u64) -> Self {
-        Self {
-            part_bytes: 1 << 20,
-            parts_in_flight: 1,
-            upload_bytes,
-            checksum_bytes,
-            min_free_bytes: 0,
-            object_bytes: BLOB_MAX_BYTES,
-        }
-    }
-
-    /// For a cloud store.
-    pub fn cloud(upload_bytes: u64, checksum_bytes: u64) -> Self {
-        Self { part_bytes: BUCKET_PART_BYTES as usize, parts_in_flight: 3, ..Self::local(upload_bytes, checksum_bytes) }
-    }
-
-    fn upload_permits(&self) -> u32 {
-        (self.upload_bytes / (self.part_bytes as u64).max(1)).clamp(1, 1 << 20) as u32
-    }
-
-    /// The permits for a part of `bytes`. At most half of all, so that other uploads continue while its body stalls.
-    pub(super) fn permits_for(&self, bytes: usize) -> u32 {
-        bytes.div_ceil(self.part_bytes).min(self.upload_permits().div_ceil(2) as usize) as u32
-    }
-}
+use crate::object::error::{from_file_error, translate, without_object};
 
 pub(super) struct Inner {
     pub(super) store: Arc<dyn ObjectStore>,
@@ -98,24 +38,6 @@ pub(super) struct Inner {
     /// One permit per smallest part.
     pub(super) upload_budget: Arc<Semaphore>,
     pub(super) writers: Arc<Writers>,
-}
-
-/// Why storage did not open.
-#[derive(Debug, thiserror::Error)]
-pub enum BackendError {
-    /// The local directory cannot be used.
-    #[error(transparent)]
-    Local(#[from] LocalError),
-    /// The store is unavailable, or refused a request.
-    #[error("failed to open the store{}", advised(.0))]
-    Store(#[from] StorageError),
-    #[error("the store cannot be used: {0}")]
-    Format(#[from] OtherFormat),
-    #[error(
-        "the store has a file `{}` that Roadstead did not write: choose another bucket, prefix or directory",
-        key::MARKER
-    )]
-    NotAStore,
 }
 
 impl Inner {
@@ -141,27 +63,6 @@ impl Inner {
             upload_budget: Arc::new(Semaphore::new(options.upload_permits() as usize)),
             writers: Arc::default(),
         }
-    }
-}
-
-impl Inner {
-    /// Checks the marker. Writes it if the store has none.
-    pub(super) async fn check_marker(&self) -> Result<(), BackendError> {
-        let failed = |error| without_object(Operation::Probe, error);
-        let marker = match self.store.get(&key::MARKER.into()).await {
-            Ok(marker) => marker,
-            Err(object_store::Error::NotFound { .. }) => {
-                self.store.put(&key::MARKER.into(), marker_text().into()).await.map_err(failed)?;
-                return Ok(());
-            }
-            Err(error) => return Err(failed(error).into()),
-        };
-        // Limits how much is read if the object is not a marker.
-        let mut text = Vec::new();
-        if marker.meta.size <= 256 {
-            text = marker.bytes().await.map_err(failed)?.to_vec();
-        }
-        check_marker_text(&text)
     }
 
     /// See [`crate::blob::BlobStore::claim`]. A directory needs no note, because its process locks it.
@@ -194,16 +95,10 @@ impl Inner {
         error: object_store::Error,
     ) -> StorageError {
         match translate(operation, key, error) {
-            missing @ StorageError::NotFound { .. } => self.check_present(operation).await.err().unwrap_or(missing),
+            missing @ StorageError::NotFound { .. } => {
+                check_present(&self.store, operation).await.err().unwrap_or(missing)
+            }
             other => other,
-        }
-    }
-
-    pub(super) async fn check_present(&self, operation: Operation) -> Result<(), StorageError> {
-        match self.store.head(&key::MARKER.into()).await {
-            Ok(_) => Ok(()),
-            Err(object_store::Error::NotFound { .. }) => Err(StorageError::unavailable(operation, MarkerMissing)),
-            Err(error) => Err(without_object(operation, error)),
         }
     }
 
@@ -232,15 +127,6 @@ impl Inner {
         }
     }
 }
-
-/// The store responds, but is not the one that was opened.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the store has no `{marker}` any more: its bucket or directory was emptied, removed or unmounted; restore \
-     it, or restart to continue with an empty store",
-    marker = key::MARKER
-)]
-struct MarkerMissing;
 
 impl fmt::Debug for Inner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -25,8 +25,8 @@ use object_store::{
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::time::Timestamp;
 
+use super::handle::Inner;
 use super::list::modified;
-use super::shared_state::Inner;
 use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::object::error::without_object;

@@ -1,4 +1,4 @@
-//! The cookies of a session and of a sign-in attempt, and how long they last. They are encrypted with the key of the cluster:
+//! The cookies of a session and of a sign-in attempt. They are encrypted with the key of the cluster:
 //! every gateway can read them, and no browser can.
 
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderValue;
-use roadstead_access::authentication::jwt::SESSION_LIFETIME;
+use roadstead_access::authentication::web_session::SESSION_LIFETIME;
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
 use roadstead_proto::configuration::secret::{SealedSecret, Secret};
 use roadstead_proto::time::Timestamp;

@@ -1,17 +1,15 @@
 //! Validates the options of a process that serves pulls, before anything is bound or written.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use roadstead_api::secret_parts::has_secret;
-use roadstead_base::config::{AnonymousPull, OidcClient};
+use roadstead_base::config::OidcClient;
 use roadstead_base::http_exchange::ForbiddenAddress;
 use roadstead_base::http_server::ServerCertificate;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
-use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::own_secrets::is_token;
 use roadstead_cli_common::text_forms::{DurationText, STORE_SIZE_MIN, SizeText};
 use roadstead_https::{Proxies, ProxyError};
@@ -23,7 +21,6 @@ use roadstead_proto::limits;
 use roadstead_upstream::transport::connection_settings::{Certificates, PemError, Transport};
 use roadstead_upstream::transport::private_addresses::NetworkPolicy;
 
-use super::connections::{self, ConnectionError};
 use super::oidc::OidcError;
 use super::options::PullOptions;
 use super::precedence::FileError;
@@ -31,6 +28,7 @@ use super::secret_reference::Variable;
 use super::storage::{self, StorageSettings, StorageSettingsError};
 use super::tls::TlsError;
 use super::token_strength::{RANDOM_TOKEN, is_random_token};
+use super::upstream_connections::{self, ConnectionError};
 use super::upstreams::{self, InitialUpstream, UpstreamError};
 
 /// More prefetches never run.
@@ -204,7 +202,7 @@ impl Settings {
 pub(crate) fn read_transport(options: &PullOptions) -> Result<Transport, SettingsError> {
     Ok(Transport {
         authorities: options.upstream_ca.clone().map(read_certificates).transpose()?,
-        connections: connections::read(&options.upstream_connections)?,
+        connections: upstream_connections::read(&options.upstream_connections)?,
         network: NetworkPolicy::opening(options.allow_upstream_networks.iter().map(|network| network.0).collect()),
         ..Transport::default()
     })
@@ -248,94 +246,8 @@ impl Settings {
     pub(crate) fn mirror_registry(&self) -> Option<RegistryId> {
         Some(self.options.mirror_registry).filter(|number| *number > 0).map(RegistryId)
     }
-
-    /// Whether only this machine reaches the address. A trusted proxy or a public URL implies that other machines reach it.
-    pub(crate) fn is_local(&self, listen: SocketAddr) -> bool {
-        is_loopback(listen) && self.options.trusted_proxies.is_empty() && self.public_url.is_none()
-    }
-
-    /// Whether pulls through this address need no token. By default, local clients need none if only this machine
-    /// reaches the address.
-    pub(crate) fn anonymous_pull_at(&self, listen: SocketAddr) -> AnonymousPull {
-        match self.options.anonymous_pull {
-            Some(true) => AnonymousPull::On,
-            None if self.is_local(listen) => AnonymousPull::Local,
-            Some(false) | None => AnonymousPull::Off,
-        }
-    }
-
-    /// Deviations from the hardening checklist (docs/operators/hardening.md). A listener that only this machine reaches
-    /// is not exposed to the network.
-    fn deviations(&self) -> Vec<String> {
-        let PullOptions { listen, admin_listen, trusted_proxies, anonymous_pull, .. } = &self.options;
-        let is_exposed = !is_loopback(*listen) || !trusted_proxies.is_empty() || self.public_url.is_some();
-        let mut deviations = Vec::new();
-        if is_exposed && *anonymous_pull == Some(true) {
-            deviations.push(
-                "anonymous_pull allows every client to pull everything that Roadstead can pull from the upstreams"
-                    .to_owned(),
-            );
-        }
-        if !is_loopback(*listen) && trusted_proxies.is_empty() && self.certificate.is_none() {
-            deviations.push(format!(
-                "clients connect to {listen} without TLS, and their tokens can be intercepted: set --tls-certificate and --tls-key, or \
-                 use a proxy with TLS, and add it to trusted_proxies"
-            ));
-        }
-        if self.public_url.as_ref().is_some_and(|url| url.as_str().starts_with("http:")) {
-            deviations.push("public_url is not https: the tokens of clients can be intercepted".to_owned());
-        }
-        if self.oidc_client.as_ref().is_some_and(|client| client.issuer.as_str().starts_with("http:")) {
-            deviations.push("the issuer of [oidc] is not https: sign-ins can be intercepted and forged".to_owned());
-        }
-        if !is_loopback(*admin_listen) && self.metrics_token.is_none() {
-            deviations.push(format!(
-                "every client that can connect to {admin_listen} can read the metrics: set --metrics-token-file"
-            ));
-        }
-        for upstream in &self.upstreams {
-            if upstream.credentials.is_some() && upstream.settings.url.as_str().starts_with("http:") {
-                deviations.push(format!("the password of upstream `{}` is sent without TLS", upstream.settings.name));
-            }
-        }
-        deviations.extend(dependency_confusion::warnings(self.upstreams.iter().map(|upstream| OrderedUpstream {
-            name: &upstream.settings.name,
-            url: upstream.settings.url.clone(),
-            has_credentials: upstream.credentials.is_some(),
-            owns_names: !upstream.settings.owns.patterns().is_empty(),
-        })));
-        for network in self.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {
-            deviations.push(format!(
-                "allow_upstream_networks contains {network}, which is more than the addresses of registries"
-            ));
-        }
-        deviations
-    }
-}
-
-fn is_loopback(address: SocketAddr) -> bool {
-    address.ip().to_canonical().is_loopback()
-}
-
-/// The output of `--check-config`: a configuration file with all settings. What does not come from it is in comments.
-impl fmt::Display for Settings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        super::precedence::write_options(f, &self.options)?;
-        for (scheme, proxy) in [("https", &self.proxies.https), ("http", &self.proxies.http)] {
-            if let Some(proxy) = proxy {
-                writeln!(f, "# Proxy for {scheme} upstreams: {proxy}")?;
-            }
-        }
-        if let Some(hosts) = &self.proxies.except {
-            writeln!(f, "# Without proxy: {hosts} (NO_PROXY)")?;
-        }
-        for deviation in self.deviations() {
-            writeln!(f, "# Warning: {deviation}.")?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
-#[path = "pulls_tests.rs"]
+#[path = "validate_tests.rs"]
 mod tests;

@@ -19,7 +19,7 @@ use tracing::warn;
 use url::Url;
 
 use super::discovery::Discovery;
-use super::keys::KeySet;
+use super::key_algorithms::KeySet;
 use super::request::{self, ProviderError, ProviderErrorKind};
 
 /// How long a provider's keys are used without fetching them again. A withdrawn key is refused after this time.
@@ -191,5 +191,5 @@ async fn discover(exchange: &dyn HttpExchange, issuer: &WebUrl) -> Result<Url, P
 }
 
 #[cfg(test)]
-#[path = "jwks_tests.rs"]
+#[path = "jwks_cache_tests.rs"]
 mod tests;

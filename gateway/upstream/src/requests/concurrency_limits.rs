@@ -1,0 +1,18 @@
+//! How many requests a gateway sends to upstreams at once, and how long further ones wait for their turn.
+
+use std::time::Duration;
+
+use roadstead_base::limits::concurrency::SourceLimits;
+
+/// Concurrent requests to upstreams that wait for response headers.
+const REQUESTS_MAX: usize = 768;
+const REQUESTS_OF_A_GROUP_MAX: usize = 256;
+/// The same for one client and source.
+const REQUESTS_OF_A_CLIENT_MAX: usize = 128;
+
+/// Longest time that a request waits for its turn in this gateway.
+pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(crate) fn request_slots() -> SourceLimits {
+    SourceLimits::new(REQUESTS_MAX, REQUESTS_OF_A_GROUP_MAX, REQUESTS_OF_A_CLIENT_MAX)
+}

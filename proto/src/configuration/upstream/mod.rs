@@ -1,0 +1,9 @@
+//! Upstream registries: addresses, credentials and settings.
+
+mod credentials;
+mod settings;
+mod url;
+
+pub use self::credentials::{CredentialId, Credentials, Rotation, SourceId};
+pub use self::settings::{ApprovedSettings, OnError, OnNotFound, Upstream, UpstreamSettings};
+pub use self::url::{Base, Origin, UpstreamUrl, UpstreamUrlError};

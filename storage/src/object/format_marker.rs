@@ -1,0 +1,78 @@
+//! The marker object, which shows that a store belongs to Roadstead, has a readable format, and was not emptied or unmounted.
+
+use std::sync::Arc;
+
+use object_store::{ObjectStore, ObjectStoreExt as _};
+use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
+
+use super::error::{advised, without_object};
+use super::local::LocalError;
+use crate::error::{Operation, StorageError};
+use crate::key;
+
+/// The marker is this text and the format version, in one line.
+const MARKER_PREFIX: &str = "roadstead-store ";
+
+pub(super) fn marker_text() -> String {
+    format!("{MARKER_PREFIX}{FORMAT_VERSION}\n")
+}
+
+/// A release must not write into a store that it cannot read.
+pub(super) fn check_marker_text(text: &[u8]) -> Result<(), BackendError> {
+    let version = str::from_utf8(text).ok().and_then(|text| text.strip_prefix(MARKER_PREFIX)?.trim_end().parse().ok());
+    Ok(OtherFormat::check(version.ok_or(BackendError::NotAStore)?)?)
+}
+
+/// Why storage did not open.
+#[derive(Debug, thiserror::Error)]
+pub enum BackendError {
+    /// The local directory cannot be used.
+    #[error(transparent)]
+    Local(#[from] LocalError),
+    /// The store is unavailable, or refused a request.
+    #[error("failed to open the store{}", advised(.0))]
+    Store(#[from] StorageError),
+    #[error("the store cannot be used: {0}")]
+    Format(#[from] OtherFormat),
+    #[error(
+        "the store has a file `{}` that Roadstead did not write: choose another bucket, prefix or directory",
+        key::MARKER
+    )]
+    NotAStore,
+}
+
+/// Checks the marker. Writes it if the store has none.
+pub(super) async fn check_marker(store: &Arc<dyn ObjectStore>) -> Result<(), BackendError> {
+    let failed = |error| without_object(Operation::Probe, error);
+    let marker = match store.get(&key::MARKER.into()).await {
+        Ok(marker) => marker,
+        Err(object_store::Error::NotFound { .. }) => {
+            store.put(&key::MARKER.into(), marker_text().into()).await.map_err(failed)?;
+            return Ok(());
+        }
+        Err(error) => return Err(failed(error).into()),
+    };
+    // Limits how much is read if the object is not a marker.
+    let mut text = Vec::new();
+    if marker.meta.size <= 256 {
+        text = marker.bytes().await.map_err(failed)?.to_vec();
+    }
+    check_marker_text(&text)
+}
+
+pub(super) async fn check_present(store: &Arc<dyn ObjectStore>, operation: Operation) -> Result<(), StorageError> {
+    match store.head(&key::MARKER.into()).await {
+        Ok(_) => Ok(()),
+        Err(object_store::Error::NotFound { .. }) => Err(StorageError::unavailable(operation, MarkerMissing)),
+        Err(error) => Err(without_object(operation, error)),
+    }
+}
+
+/// The store responds, but is not the one that was opened.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the store has no `{marker}` any more: its bucket or directory was emptied, removed or unmounted; restore \
+     it, or restart to continue with an empty store",
+    marker = key::MARKER
+)]
+struct MarkerMissing;
