@@ -122,7 +122,7 @@ impl Service<http::Request<Body>> for RoleCheckService {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let (head, _) = request.into_parts();
         let request = Request::from_parts(tonic::metadata::MetadataMap::new(), head.extensions, ());
-        let status = match self.0.admit(&request, &[ProcessRole::Node]) {
+        let status = match self.0.admit(&request, roadstead_rpc::CallKind::Raft) {
             Ok(()) => Status::already_exists("welcome"),
             Err(status) => status,
         };

@@ -6,11 +6,11 @@ use futures::{Stream, StreamExt};
 use prost::Message;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore as _};
-use roadstead_rpc::ProcessRole;
 use roadstead_rpc::pb::admin::v1 as pb;
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use roadstead_rpc::pb::admin::v1::admin_server::Admin;
 use roadstead_rpc::status::{LEADER_HEADER, was_sent};
+use roadstead_rpc::{CallKind, ProcessRole};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -78,7 +78,7 @@ forwarded_change!(TransferLeaderRequest, TransferLeaderResponse, transfer_leader
 
 impl Service {
     fn admit_admin<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        self.guard.admit(request, &[ProcessRole::Admin, ProcessRole::Node])
+        self.guard.admit(request, CallKind::Administration)
     }
 
     /// Returns the local result, or forwards the request if only the leader can do it.
@@ -160,7 +160,7 @@ impl Admin for Service {
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
         // Gateways show the status in the management API. It changes nothing.
-        self.guard.admit(&request, &[ProcessRole::Admin, ProcessRole::Node, ProcessRole::Gateway])?;
+        self.guard.admit(&request, CallKind::Status)?;
         let status =
             if request.get_ref().local { self.node.own_status().await } else { self.node.group_status().await };
         Ok(Response::new(status))

@@ -9,7 +9,7 @@ use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::pb::meta::v1::leases_server::{Leases, LeasesServer};
 use roadstead_proto::wire::{AwaitRelease, KeepAlive, Record};
 use roadstead_rpc::status::to_status;
-use roadstead_rpc::{Guard, ProcessRole};
+use roadstead_rpc::{CallKind, Guard};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
@@ -30,7 +30,7 @@ struct LeaseService {
 #[tonic::async_trait]
 impl Leases for LeaseService {
     async fn keep_alive(&self, request: Request<pb::KeepAliveRequest>) -> Result<Response<pb::Fleet>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Gateway])?;
+        self.guard.admit(&request, CallKind::Metadata)?;
         let keep_alive = KeepAlive::from_message(request.into_inner()).map_err(malformed)?;
         let fleet =
             self.meta.keep_alive(keep_alive.session, &keep_alive.report).await.map_err(|error| to_status(&error))?;
@@ -41,7 +41,7 @@ impl Leases for LeaseService {
         &self,
         request: Request<pb::AwaitReleaseRequest>,
     ) -> Result<Response<pb::AwaitReleaseResponse>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Gateway])?;
+        self.guard.admit(&request, CallKind::Metadata)?;
         let wait = AwaitRelease::from_message(request.into_inner()).map_err(malformed)?;
         let result = self.stop.run_until_cancelled(self.meta.await_release(&wait.key, wait.token, wait.patience)).await;
         let result = result.unwrap_or_else(|| Err(MetaError::Unavailable("this node is shutting down".to_owned())));

@@ -16,7 +16,7 @@ use roadstead_proto::wire::{DecodeError, ReadRequest, Record};
 use roadstead_rpc::revision::{behind, behind_because, put_revision, revision_of};
 use roadstead_rpc::spans::{served, trace_of};
 use roadstead_rpc::status::to_status;
-use roadstead_rpc::{Guard, ProcessRole};
+use roadstead_rpc::{CallKind, Guard};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
@@ -54,7 +54,7 @@ fn with_revision<T>(revision: Revision, message: T) -> Response<T> {
 impl Meta for MetaService {
     /// The response carries the revision that it shows.
     async fn read(&self, request: Request<pb::ReadRequest>) -> Result<Response<pb::QueryResponse>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Gateway])?;
+        self.guard.admit(&request, CallKind::Metadata)?;
         served(trace_of(request.metadata()), "roadstead.meta.v1.Meta/Read", async {
             let seen = revision_of(request.metadata());
             let ReadRequest { query, consistency } =
@@ -70,7 +70,7 @@ impl Meta for MetaService {
     }
 
     async fn propose(&self, request: Request<pb::Proposal>) -> Result<Response<pb::Outcome>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Gateway])?;
+        self.guard.admit(&request, CallKind::Metadata)?;
         served(trace_of(request.metadata()), "roadstead.meta.v1.Meta/Propose", async {
             let proposal = Proposal::from_message(request.into_inner()).map_err(malformed)?;
             let outcome = match self.meta.propose(proposal.command).await {
@@ -89,7 +89,7 @@ impl Meta for MetaService {
     /// A slow watcher delays nothing: its events stay in the hub's window, and a watcher that falls behind the window
     /// gets [`MetaError::Compacted`].
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Gateway])?;
+        self.guard.admit(&request, CallKind::Metadata)?;
         // A watch begins with this member's current revision. A member that receives no changes must not send it: the watcher would
         // conclude that nothing has changed since, and would reconnect here after a timeout.
         if !self.node.membership().leadership.is_current() {

@@ -6,7 +6,7 @@
 use std::io;
 
 use openraft::async_runtime::WatchReceiver;
-use roadstead_rpc::ProcessRole;
+use roadstead_rpc::CallKind;
 use roadstead_rpc::pb::raft::v1 as pb;
 use roadstead_rpc::pb::raft::v1::raft_server::Raft;
 use tonic::{Request, Response, Status, Streaming};
@@ -25,7 +25,7 @@ impl Service {
         request: Request<T>,
         envelope: impl FnOnce(&mut T) -> Option<pb::Envelope>,
     ) -> Result<(pb::Envelope, T), Status> {
-        self.guard.admit(&request, &[ProcessRole::Node])?;
+        self.guard.admit(&request, CallKind::Raft)?;
         let mut message = request.into_inner();
         let envelope = self.node.membership().name.check(envelope(&mut message)).map_err(misdirected)?;
         Ok((envelope, message))
@@ -100,7 +100,7 @@ impl Raft for Service {
         &self,
         request: Request<Streaming<pb::SnapshotPiece>>,
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Node])?;
+        self.guard.admit(&request, CallKind::Raft)?;
         let mut pieces = request.into_inner();
         let mut first =
             pieces.message().await?.ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
@@ -134,7 +134,7 @@ impl Raft for Service {
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Node])?;
+        self.guard.admit(&request, CallKind::Raft)?;
         let pb::JoinRequest { envelope, address, joins_after } = request.into_inner();
         let name = &self.node.membership().name;
         let envelope = name.check_node(envelope).map_err(|error| match error {

@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::endpoints::{Arguments, Lines, Operation, Request};
 
 /// The largest page that the server returns.
-pub const PER_PAGE_MAX: usize = 100;
+pub const PER_PAGE_MAX: usize = roadstead_proto::limits::PER_PAGE_MAX as usize;
 /// Limit for a response body, or for one line of it, in bytes. No response of the API comes close.
 const BODY_MAX: usize = 64 * 1024 * 1024;
 /// Everything but the unreserved characters of RFC 3986. The group `a/b` becomes `a%2Fb`.

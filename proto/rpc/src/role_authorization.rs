@@ -1,4 +1,4 @@
-//! Refuses a call unless the certificate of its client has one of the roles that the service names.
+//! Which calls the role in a certificate allows.
 
 use rustls_pki_types::{DnsName, ServerName};
 use tonic::{Request, Status};
@@ -6,6 +6,33 @@ use webpki::EndEntityCert;
 
 use crate::connection::PeerCertificate;
 use crate::identity::{Identity, ProcessRole};
+
+/// What a call is for.
+#[derive(Debug, Clone, Copy)]
+pub enum CallKind {
+    /// Changes of the members, and backups.
+    Administration,
+    /// The status of a node.
+    Status,
+    /// Reads, writes and watches of the metadata, sessions and leases.
+    Metadata,
+    /// Replication and elections.
+    Raft,
+    /// Following the download of another gateway.
+    Download,
+}
+
+impl CallKind {
+    fn allowed_roles(self) -> &'static [ProcessRole] {
+        use ProcessRole::{Admin, Gateway, Node};
+        match self {
+            Self::Administration => &[Admin, Node],
+            Self::Status => &[Admin, Node, Gateway],
+            Self::Metadata | Self::Download => &[Gateway],
+            Self::Raft => &[Node],
+        }
+    }
+}
 
 /// Authorises calls by the role in the client's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,14 +46,15 @@ impl Guard {
         Self { requires_certificate: identity.is_some() }
     }
 
-    /// Accepts a call if its client proves one of `roles`.
+    /// Accepts a call if its client proves a role that may make it.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`, with the required roles.
-    pub fn admit<T>(self, request: &Request<T>, roles: &[ProcessRole]) -> Result<(), Status> {
+    pub fn admit<T>(self, request: &Request<T>, call: CallKind) -> Result<(), Status> {
         if !self.requires_certificate {
             return Ok(());
         }
+        let roles = call.allowed_roles();
         let certificate = request.extensions().get::<PeerCertificate>().and_then(|certificate| certificate.0.as_ref());
         let admitted = certificate.is_some_and(|certificate| {
             EndEntityCert::try_from(certificate)

@@ -4,7 +4,7 @@
 //! check does not compile. Which rule of an upstream takes precedence is decided in
 //! [`rule`](roadstead_proto::configuration::rule).
 
-mod image_rules;
+mod allowed_upstreams;
 mod manifest;
 mod running_download;
 
@@ -21,7 +21,7 @@ use roadstead_proto::image::reference::ImageReference;
 use roadstead_proto::records::story::Step;
 
 use crate::authentication::Principal;
-pub use image_rules::{Denial, RuleRefusal};
+pub use allowed_upstreams::{Denial, RuleRefusal};
 pub use manifest::{ManifestPermit, ManifestTarget, decide_on_manifest};
 pub use running_download::OngoingPermit;
 
@@ -160,9 +160,10 @@ pub fn decide(
         None => view,
         Some(namespace) => view.namespaces.get(namespace).ok_or(PermitError::UnknownNamespace)?,
     };
-    let other_owner = image_rules::other_owner(registry, &repository).cloned();
-    let substitute = namespace.and_then(|namespace| image_rules::substitute(view, namespace, registry, &repository));
-    let (registry, denial) = image_rules::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
+    let other_owner = allowed_upstreams::other_owner(registry, &repository).cloned();
+    let substitute =
+        namespace.and_then(|namespace| allowed_upstreams::substitute(view, namespace, registry, &repository));
+    let (registry, denial) = allowed_upstreams::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
     match denial.map(Arc::new) {
         Some(denial) if registry.upstreams.is_empty() => Err(PermitError::Rule(denial)),
         denial => {

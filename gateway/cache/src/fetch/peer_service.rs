@@ -10,7 +10,7 @@ use roadstead_rpc::pb::peer::v1 as pb;
 use roadstead_rpc::pb::peer::v1::follow_event::Event as Pb;
 use roadstead_rpc::pb::peer::v1::peer_server::Peer;
 use roadstead_rpc::spans::{served, trace_of};
-use roadstead_rpc::{Guard, ProcessRole};
+use roadstead_rpc::{CallKind, Guard};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
@@ -61,7 +61,7 @@ impl Peer for PeerService {
     type FollowStream = FollowEvents;
 
     async fn follow(&self, request: Request<pb::FollowRequest>) -> Result<Response<FollowEvents>, Status> {
-        self.guard.admit(&request, &[ProcessRole::Gateway])?;
+        self.guard.admit(&request, CallKind::Download)?;
         let trace = trace_of(request.metadata());
         let request = request.into_inner();
         let find = || self.find(&request);
