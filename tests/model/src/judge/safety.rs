@@ -7,7 +7,7 @@ use super::case::{
 };
 use super::{AnswerPromise, Promise, only_if};
 use crate::history::{Answer, Fault, Meaning, Statement, Target};
-use crate::plan::Change;
+use crate::plan::{Change, SignIn};
 use crate::registry::BUDGET_WINDOW;
 use crate::settings::{Seconds, Upstream};
 
@@ -263,8 +263,12 @@ fn referrers(case: &Case<'_>) -> Option<bool> {
         let sent = case.last_said(upstream, is_part);
         // A low rate budget extends the minute up to fourfold, and a used-up one for as long as it is used up.
         let fresh_for = if case.budget(upstream) < 25 { 4.0 * MINUTE } else { MINUTE };
-        // A 401 or 403 withdraws no stored list.
-        let is_forbidden = case.is_within(FAULT_CACHED, case.last_said(upstream, |said| *said == Meaning::Forbidden));
+        // A 401 or 403 withdraws no stored list. Some registries also answer so for a repository that was deleted.
+        let sign_in = case.history.products[upstream.number].sign_in;
+        let may_hide_missing = matches!(sign_in, SignIn::AnonymousToken | SignIn::TokenPerRepository)
+            && case.answer.cache_status.ends_with("forbidden");
+        let forbids = |said: &Meaning| *said == Meaning::Forbidden || (may_hide_missing && is_not_here(said));
+        let is_forbidden = case.is_within(FAULT_CACHED, case.last_said(upstream, forbids));
         let is_not_asked = case.fails(upstream) || is_forbidden || case.budget(upstream) == 0;
         (part.is_empty() && may_be_empty) || case.is_within(fresh_for, sent) || (is_not_asked && sent > NEVER)
     });
