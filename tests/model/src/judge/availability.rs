@@ -144,6 +144,10 @@ fn copy_of_tag(case: &Case<'_>) -> Option<bool> {
         let served = case.served_before(case.answer.began - SPREAD).next()?;
         let deleted = case.last_step(|step| case.deletes_entry(step.change)).end;
         only_if(case.confirmation(served)?.upstream == holder.number && served.began > deleted)?;
+        // The route names only the upstream that has last confirmed the tag to this registry.
+        let routed = case.served_before(case.answer.began).find(|served| served.cache_status.starts_with("fwd="));
+        let routed = routed.and_then(|served| case.confirmation(served));
+        only_if(routed.is_none_or(|said| case.candidates.iter().any(|upstream| upstream.number == said.upstream)))?;
     }
     let serves_deleted = holder.serves_deleted && case.last_change(holder, stores_credentials).end < confirmed;
     let ends_copy = |said: &Meaning| is_denial(said) || (is_not_here(said) && !serves_deleted);
@@ -216,6 +220,7 @@ fn hit(case: &Case<'_>) -> Option<bool> {
         case.settings.upstreams.iter().any(|upstream| case.failing_until(upstream, confirmed) > confirmed);
     // The lookup of another gateway may hang and keep its lease. The confirmation is recorded only after that.
     only_if(!(was_delayed && case.answer.cache_status.contains("ttl=-") && case.is_within(LOOKUP, confirmed)))?;
+    only_if(!case.is_behind_hanging_lookup(first))?;
     let was_deleted = |earlier: &Answer| earlier.question.parent.is_some() && earlier.status >= 403;
     let validity =
         if case.history.answers.iter().any(was_deleted) { first.validity.min(MINUTE) } else { first.validity };

@@ -254,6 +254,18 @@ impl<'a> Case<'a> {
         self.failed_within(0.0, upstream)
     }
 
+    /// Whether the answer is a stale copy while a request for this name hangs. That request keeps its lease, so what another gateway
+    /// finds is recorded only afterwards.
+    pub fn is_behind_hanging_lookup(&self, upstream: &Upstream) -> bool {
+        let name = (upstream.registry, Some(self.question.repository), Some(self.question.target));
+        self.answer.cache_status.ends_with("timeout")
+            && self.faults.iter().any(|(said, fault)| {
+                *fault == Fault::Timeout
+                    && (said.registry, said.repository, said.target) == name
+                    && self.is_within(LOOKUP, said.at)
+            })
+    }
+
     /// Whether a lookup may fail before it has the answer of this upstream.
     pub fn lookup_fails(&self, upstream: &Upstream) -> bool {
         self.fails(upstream) || self.above(upstream).any(|higher| self.fails(higher))

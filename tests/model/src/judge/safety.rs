@@ -218,7 +218,7 @@ fn delivered_name(case: &Case<'_>) -> Option<bool> {
         case.deliveries(higher).next().is_none_or(|(earlier, said)| {
             let is_unreachable = case.failing_until(higher, case.answer.ended) > said.at
                 || (is_stale(case.answer) && case.lookup_fails(higher));
-            earlier.began < deleted || (higher.skips_faults && is_unreachable)
+            earlier.began < deleted || (higher.skips_faults && is_unreachable) || case.is_behind_hanging_lookup(higher)
         })
     }))
 }
