@@ -333,7 +333,7 @@ impl MetadataCache {
         for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
             let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
             if route.upstream == view.upstream.id {
-                cached.set_served(id);
+                cached.set_served(&registry.registry);
             } else if let Some(absence) = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id)
                 && Some((route.routing, absence.asked_at)) > known
                 && self.clock.now().age_of(absence.asked_at).is_some()

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use roadstead_proto::cache::entry::{Absence, TagEntry};
-use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::time::Timestamp;
 
@@ -23,8 +23,14 @@ struct SharedTag {
     is_recorded: bool,
     /// The epoch of a [`TagEntry::missing`]. It is no `entry`, because it reserves no name.
     missing: Option<Epoch>,
-    /// The fields of [`TagAnswers`] that belong to a registry.
-    registries: BTreeMap<RegistryId, (Option<(Absence, Revision)>, bool)>,
+    registries: BTreeMap<RegistryId, InRegistry>,
+}
+
+/// The fields of [`TagAnswers`] that belong to a registry.
+#[derive(Debug, Clone, Copy, Default)]
+struct InRegistry {
+    absence: Option<(Absence, Revision)>,
+    served: Option<Revision>,
 }
 
 /// The last answers of an upstream for a tag, as one registry knows them.
@@ -34,8 +40,8 @@ pub struct TagAnswers {
     pub entry: Option<TagEntry>,
     /// Set if a lookup went on to a lower upstream, with the registry's routing revision at that time.
     pub absence: Option<(Absence, Revision)>,
-    /// Whether the registry has served the tag from this upstream.
-    pub was_served: bool,
+    /// Set if the registry has served the tag from this upstream, with its routing revision at the last time.
+    pub served: Option<Revision>,
 }
 
 impl CachedTag {
@@ -62,8 +68,8 @@ impl CachedTag {
 
     pub fn get(&self, registry: RegistryId) -> TagAnswers {
         let shared = self.read();
-        let (absence, was_served) = shared.registries.get(&registry).copied().unwrap_or_default();
-        TagAnswers { entry: shared.entry.clone(), absence, was_served }
+        let InRegistry { absence, served } = shared.registries.get(&registry).copied().unwrap_or_default();
+        TagAnswers { entry: shared.entry.clone(), absence, served }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut SharedTag) -> T) -> T {
@@ -100,12 +106,15 @@ impl CachedTag {
         });
     }
 
-    /// Notes that a registry serves the tag from this upstream. Returns whether that is new.
-    pub fn set_served(&self, registry: RegistryId) -> bool {
-        self.change(|shared| !std::mem::replace(&mut shared.registries.entry(registry).or_default().1, true))
+    /// Notes that a registry serves the tag from this upstream. Returns whether that is new since its routing has changed: the
+    /// recorded route may then name another upstream.
+    pub fn set_served(&self, registry: &Registry) -> bool {
+        let before =
+            self.change(|shared| shared.registries.entry(registry.id).or_default().served.replace(registry.routing));
+        before != Some(registry.routing)
     }
 
     pub fn set_absence(&self, registry: RegistryId, absence: Absence, routing: Revision) {
-        self.change(|shared| shared.registries.entry(registry).or_default().0 = Some((absence, routing)));
+        self.change(|shared| shared.registries.entry(registry).or_default().absence = Some((absence, routing)));
     }
 }

@@ -99,8 +99,8 @@ pub(super) struct FreshEntry<'a> {
     pub(super) status: CacheStatus,
     /// Whether it is time to ask a higher upstream again.
     pub(super) is_recheck_due: bool,
-    /// Whether the registry has served the tag from this upstream before.
-    pub(super) was_served: bool,
+    /// Whether the registry has served the tag from this upstream since its routing has changed.
+    pub(super) has_route: bool,
 }
 
 /// A tag at the upstreams that a pull may use.
@@ -142,7 +142,7 @@ impl CachedCopies {
     /// have served the tag before: the copy may have been fetched for another registry, or for a client that named the upstream.
     pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         let copy = self.usable_copy(permit, state).await?;
-        let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).was_served);
+        let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).served.is_some());
         let may_be_passed = |(view, cached): &(Arc<UpstreamView>, CachedTag)| {
             may_be_skipped(view)
                 || cached.get(permit.registry_id()).absence.is_some()
@@ -220,7 +220,7 @@ impl CachedCopies {
                 entry,
                 status,
                 is_recheck_due,
-                was_served: answers.was_served,
+                has_route: answers.served == Some(permit.registry().registry.routing),
             });
         }
         None

@@ -68,7 +68,7 @@ impl TagResolver {
         let fresh = self
             .copies
             .fresh_entry(permit, tag, answers, now)
-            .filter(|fresh| fresh.was_served || permit.registry().is_narrowed)?;
+            .filter(|fresh| fresh.has_route || permit.registry().is_narrowed)?;
         let digest = &fresh.entry.digest;
         let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
         Some(self.serve_fresh(permit, tag, &fresh, manifest, now))
@@ -148,7 +148,7 @@ impl TagResolver {
         for (view, cached) in &state.upstreams {
             if view.upstream.id != upstream {
                 not_here.extend(absence(permit, view, &cached.get(registry)));
-            } else if !permit.registry().is_narrowed && cached.set_served(registry) {
+            } else if !permit.registry().is_narrowed && cached.set_served(&permit.registry().registry) {
                 let key = TagKey { registry, repository: permit.repository().clone(), tag: state.tag.clone() };
                 let route = Route { upstream, not_here, routing: permit.registry().registry.routing };
                 let metadata = Arc::clone(&self.copies.metadata);

@@ -166,7 +166,7 @@ impl TagRequest<'_> {
         cached.set_entry(copy.entry.clone());
         // The route is recorded with the answer.
         if !self.permit.registry().is_narrowed {
-            cached.set_served(self.permit.registry_id());
+            cached.set_served(&self.permit.registry().registry);
         }
         self.copies.metadata.failures.forget_tag(&self.key().entry);
         copy.resolved(status, self.copies.clock.now())

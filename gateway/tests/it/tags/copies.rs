@@ -6,9 +6,11 @@ use std::time::Duration;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::index::Index;
 use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
+use roadstead_proto::cache::entry::TagKey;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_storage::testing::faulty::FaultyStore;
 use serde_json::json;
 
@@ -122,6 +124,23 @@ async fn during_an_outage_the_present_order_selects_the_copy() {
     world.clock.advance(VALIDITY);
     world.upstream().stop().await;
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(1).digest());
+}
+
+/// Other gateways fall back only to what the route shows that the registry has served.
+#[tokio::test]
+async fn the_route_is_recorded_again_when_an_earlier_upstream_serves_a_tag_again() {
+    let world = two_upstreams().await;
+    let key = TagKey { registry: RegistryId(1), repository: "a".parse().unwrap(), tag: "x".parse().unwrap() };
+    for upstream in [1, 2, 1] {
+        world.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));
+        world.meta.propose(Command::MoveLink { id: LinkId(upstream), position: 1 }).await.unwrap();
+        eventually("the route names the first upstream", async || {
+            world.get(&manifest("a", "x")).await;
+            let route = world.meta.tag(&key, Consistency::Local).await.unwrap().route;
+            route.is_some_and(|route| route.upstream == UpstreamId(upstream))
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

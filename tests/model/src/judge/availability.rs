@@ -144,10 +144,6 @@ fn copy_of_tag(case: &Case<'_>) -> Option<bool> {
         let served = case.served_before(case.answer.began - SPREAD).next()?;
         let deleted = case.last_step(|step| case.deletes_entry(step.change)).end;
         only_if(case.confirmation(served)?.upstream == holder.number && served.began > deleted)?;
-        // The route names only the upstream that has last confirmed the tag to this registry.
-        let routed = case.served_before(case.answer.began).find(|served| served.cache_status.starts_with("fwd="));
-        let routed = routed.and_then(|served| case.confirmation(served));
-        only_if(routed.is_none_or(|said| case.candidates.iter().any(|upstream| upstream.number == said.upstream)))?;
     }
     let serves_deleted = holder.serves_deleted && case.last_change(holder, stores_credentials).end < confirmed;
     let ends_copy = |said: &Meaning| is_denial(said) || (is_not_here(said) && !serves_deleted);
