@@ -58,7 +58,7 @@ pub fn abbreviated(text: &str) -> String {
 
 /// The contract counts characters, as a database does, not bytes.
 fn check_length(text: &str, max: usize) -> Result<(), TextError> {
-    if text.chars().nth(max).is_some() { Err(TextError::Long(max)) } else { Ok(()) }
+    if text.chars().count() > max { Err(TextError::Long(max)) } else { Ok(()) }
 }
 
 impl DisplayName {

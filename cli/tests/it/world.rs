@@ -107,7 +107,7 @@ impl World {
                 if self.metrics(roadstead).await.lines().any(|line| line == "roadstead_unrecorded 0") {
                     return;
                 }
-                tokio::task::yield_now().await;
+                tokio::time::sleep(roadstead_testkit::POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(TIMEOUT, recorded).await.expect("everything is recorded");

@@ -223,7 +223,7 @@ impl FromStr for Note {
     type Err = NoteError;
 
     fn from_str(text: &str) -> Result<Self, NoteError> {
-        let fits = text.chars().nth(limits::RULE_NOTE_MAX).is_none();
+        let fits = text.chars().count() <= limits::RULE_NOTE_MAX;
         let valid = fits && !text.trim().is_empty() && !text.contains(char::is_control);
         if valid { Ok(Self(text.to_owned())) } else { Err(NoteError) }
     }

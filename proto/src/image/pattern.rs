@@ -116,7 +116,7 @@ impl Pattern {
         if text.is_empty() {
             return Err(PatternError::Blank);
         }
-        if text.chars().nth(max).is_some() {
+        if text.chars().count() > max {
             return Err(PatternError::Long(max));
         }
         if text.contains("***") {

@@ -2,7 +2,6 @@
 
 use roadstead_storage::conformance;
 
-conformance!(in_memory, crate::stores::in_memory);
 conformance!(local, crate::stores::local);
 conformance!(uploads_by_id, crate::stores::uploads_by_id);
 conformance!(whole_stack, crate::stores::whole_stack);

@@ -114,7 +114,7 @@ async fn a_bucket_that_comes_late_is_tested_and_then_used() {
     bucket.set(Ok(LAYOUT));
     let stored = async {
         while store.put(&sample.key, sample.body()).await.is_err() {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(TIMEOUT, stored).await.expect("the bucket is used");

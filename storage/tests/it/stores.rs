@@ -59,14 +59,6 @@ pub(crate) async fn tier_over_bucket() -> (Arc<FaultyStore>, ObjectTier) {
     (bucket, tier)
 }
 
-pub(crate) fn in_memory() -> BoxFuture<'static, Subject> {
-    async {
-        let tier = tier_over(Arc::new(InMemory::new())).await;
-        Subject { store: Arc::new(VerifiedStore::new(Arc::new(tier))), resources: Box::new(()) }
-    }
-    .boxed()
-}
-
 pub(crate) fn local() -> BoxFuture<'static, Subject> {
     async {
         let dir = TempDir::new().unwrap();

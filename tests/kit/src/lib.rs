@@ -19,4 +19,4 @@ pub use programs::{built, cargo, command, loadtest_program, repository, roadstea
 pub use rustix::process::Signal;
 pub use sandbox::{Sandbox, files};
 pub use server::{Roadstead, http_client, refused};
-pub use wait::{TIMEOUT, eventually, wait_until};
+pub use wait::{POLL_INTERVAL, TIMEOUT, eventually, wait_until};

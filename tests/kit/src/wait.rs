@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 /// The time limit for every wait. A panic explains more than a hanging test.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits until the condition holds, for at most [`TIMEOUT`].
 pub async fn eventually(description: &str, condition: impl AsyncFnMut() -> bool) {

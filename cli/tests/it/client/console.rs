@@ -67,7 +67,7 @@ impl Console {
     pub(super) async fn until(&self, so: impl Fn() -> bool) {
         let so = async {
             while !so() {
-                tokio::task::yield_now().await;
+                tokio::time::sleep(roadstead_testkit::POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(TIMEOUT, so).await.expect("it becomes so");

@@ -28,7 +28,7 @@ async fn an_image_that_was_deleted_after_the_snapshot_is_stored_again_by_the_nex
     let until = Instant::now() + TIMEOUT;
     while !files(&world.path("blobs/sha256")).is_empty() {
         assert!(Instant::now() < until, "the objects are deleted");
-        tokio::task::yield_now().await;
+        tokio::time::sleep(roadstead_testkit::POLL_INTERVAL).await;
     }
 
     let address = node.address.clone();

@@ -23,7 +23,7 @@ async fn signing_keys(node: &Path, key: &str) -> Vec<String> {
     node.compact().await.unwrap();
     let written = async {
         while node.status().snapshot.is_none() {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(roadstead_testkit::POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(TIMEOUT, written).await.expect("a snapshot is written");

@@ -27,6 +27,8 @@ impl Search {
                 let compressed = std::mem::take(&mut bytes);
                 flate2::read::GzDecoder::new(&*compressed).read_to_end(&mut bytes).unwrap();
             }
+            // Most of a new database is zeros.
+            bytes.dedup_by(|a, b| *a == 0 && *b == 0);
             self.text(&path.display().to_string(), String::from_utf8_lossy(&bytes).into_owned());
         }
     }

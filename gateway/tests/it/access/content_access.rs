@@ -17,7 +17,7 @@ use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 use roadstead_state::memory::InMemoryMeta;
 
-use crate::support::world::{OtherGateway, World, blob, client, eventually, manifest, read};
+use crate::support::world::{OtherGateway, World, blob, client, eventually, manifest, pause_time, read};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[500_000]).build()
@@ -94,6 +94,7 @@ async fn a_stored_blob_of_the_same_registry_costs_one_head() {
 
 #[tokio::test]
 async fn a_blob_that_was_stored_while_waiting_is_not_downloaded_again() {
+    pause_time();
     let world = World::start().await;
     let shared = image(12);
     world.upstream().push("one", "x", &shared);

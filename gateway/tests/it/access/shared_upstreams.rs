@@ -10,7 +10,7 @@ use roadstead_proto::metadata::command::{Command, CreateRegistry};
 
 use crate::prefetch::pushed;
 use crate::store::full_store::until_evicted;
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{World, blob, eventually, manifest, pause_time};
 
 /// The registries of the group that owns the upstream, and of the one that it is shared with.
 const OWNER: RegistryId = RegistryId(1);
@@ -57,6 +57,7 @@ async fn assert_cached(world: &mut World, registry: RegistryId, repository: &str
 #[tokio::test]
 async fn an_image_stays_for_the_other_group_when_the_first_has_to_make_room() {
     const BUDGET: u64 = 4_000_000;
+    pause_time();
     for (busy, quiet) in [(OTHER_GROUP, OWNER), (OWNER, OTHER_GROUP)] {
         let mut world = with_other(World::with_budget(BUDGET).await).await;
         let common = pull_new(&world, busy, "common", 1).await;

@@ -10,7 +10,7 @@ use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::limits;
 
 use crate::support::lease_connection::LeaseConnection;
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
+use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time, read};
 
 const SIZE: u64 = 3_000_000;
 
@@ -349,6 +349,7 @@ async fn corrupt_bodies_are_interrupted_at_all_gateways() {
 
 #[tokio::test]
 async fn an_unreachable_leader_is_bypassed_after_a_delay() {
+    pause_time();
     let (world, image) = start_stalled_download().await;
     let cut_off = world.unreachable_gateway("second").await;
     let digest = layer(&image).digest();

@@ -19,7 +19,7 @@ use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
 use roadstead_storage::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use roadstead_storage::error::StorageError;
 
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
+use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time};
 
 /// The state of the connection to the other region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -210,6 +210,7 @@ async fn content_is_copied_while_the_upstream_is_down() {
 
 #[tokio::test]
 async fn a_hanging_region_delays_only_one_pull() {
+    pause_time();
     let world = World::start().await;
     let image = image(4);
     pulled(&world, "a", &image).await;

@@ -8,7 +8,7 @@ use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{self, Fault, Kind};
 
-use crate::support::world::{StoreKind, World, blob, eventually, manifest, read};
+use crate::support::world::{StoreKind, World, blob, eventually, manifest, pause_time, read};
 
 /// An entry as text for the documentation.
 pub(crate) struct DocumentedFault {
@@ -249,6 +249,7 @@ impl Case {
         let world = match self.timeout {
             TimeoutKind::Default => world.with_timeouts(timeouts, Duration::from_secs(20)).await,
             TimeoutKind::Short => {
+                pause_time();
                 let little = Timeouts {
                     answer: SHORT_TIMEOUT,
                     headers: SHORT_TIMEOUT / 2,

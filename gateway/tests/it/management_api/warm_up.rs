@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 use super::{ManagementWorld, of_group, v4};
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{World, blob, eventually, manifest, pause_time};
 
 const PATH: &str = "/api/v1/registries/1/warm_up";
 
@@ -123,6 +123,7 @@ async fn a_manifest_without_known_content_is_not_reported_as_warm() {
 
 #[tokio::test]
 async fn a_scheduled_warm_up_counts_what_fails_and_goes_on() {
+    pause_time();
     let office = ManagementWorld::open().await;
     let [old, new] = [1, 2].map(|seed| Image::builder(seed).layers(&[1000]).build());
     office.world.upstream().push("team/app", "1", &old);
@@ -176,6 +177,7 @@ async fn an_image_that_is_kept_warm_is_in_use() {
 
 #[tokio::test]
 async fn images_that_do_not_fit_into_the_budget_are_not_reported_as_warm() {
+    pause_time();
     let office = ManagementWorld::over(World::with_budget(4_000_000).await).await;
     for seed in 0..12 {
         let image = Image::builder(seed).layers(&[600_000]).build();
@@ -223,6 +225,7 @@ async fn a_request_for_too_much_is_refused() {
 
 #[tokio::test]
 async fn a_scheduled_image_is_downloaded_without_a_request() {
+    pause_time();
     let office = ManagementWorld::open().await;
     let image = Image::builder(1).layers(&[300_000]).build();
     office.world.upstream().push("team/app", "1", &image);

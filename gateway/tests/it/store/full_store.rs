@@ -14,7 +14,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 
 use crate::prefetch::{pull_manifest, pushed, settle_all};
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{World, blob, eventually, manifest, pause_time};
 
 /// Waits until the store takes less than 92 % of its budget.
 pub(crate) async fn until_evicted(world: &World, budget: u64) {
@@ -36,6 +36,7 @@ async fn pull_new_manifest(world: &World, repository: &str, seed: u64, budget: u
 #[tokio::test]
 async fn layers_that_no_client_has_read_make_room_for_others() {
     const BUDGET: u64 = 8_000_000;
+    pause_time();
     let world = World::with_budget(BUDGET).await.prefetching(4).await;
     let used = pushed(&world, "used", 300, &[1_000_000, 1_100_000, 1_200_000]);
     pull_manifest(&world, "used", "x").await;
@@ -57,6 +58,7 @@ async fn layers_that_no_client_has_read_make_room_for_others() {
 #[tokio::test]
 async fn a_client_finds_its_prefetched_layers_although_the_store_is_full() {
     const BUDGET: u64 = 8_000_000;
+    pause_time();
     let world = World::with_budget(BUDGET).await.prefetching(4).await;
     for seed in 400..440 {
         let repository = format!("image{seed}");
@@ -72,6 +74,7 @@ async fn a_client_finds_its_prefetched_layers_although_the_store_is_full() {
 #[tokio::test]
 async fn a_group_takes_no_images_in_use_from_another() {
     const BUDGET: u64 = 4_000_000;
+    pause_time();
     let mut world = World::with_budget(BUDGET).await;
     // The operator means images of the group `default`.
     world.storage.protected_images = vec!["group default base/**".parse().unwrap()];

@@ -610,11 +610,11 @@ pub(crate) fn client() -> reqwest::Client {
     reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap()
 }
 
-/// Polls until the condition holds, and yields to other tasks in between.
+/// Polls until the condition holds.
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let waited = tokio::time::timeout(TIMEOUT, async {
         while !holds().await {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
     assert!(waited.await.is_ok(), "{what}");
@@ -624,4 +624,18 @@ pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool)
 fn has_sample(metrics: &str, name: &str, part: &str) -> bool {
     let mut samples = metrics.lines().filter(|line| part.ends_with(" 0") || !line.ends_with(" 0"));
     samples.any(|line| line.starts_with(name) && line.contains(part))
+}
+
+/// From now on, the runtime's time passes only while no task can run, and then about twenty times as fast.
+///
+/// Tokio would jump to the next timer also while a socket has bytes to read. A timer that is always near limits each jump.
+pub(crate) fn pause_time() {
+    tokio::time::pause();
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            // The timers of TCP are real. A delayed acknowledgement must not look like a stall.
+            std::thread::sleep(Duration::from_micros(50));
+        }
+    });
 }

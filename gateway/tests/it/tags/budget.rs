@@ -7,7 +7,7 @@ use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
 use roadstead_proto::limits;
 
-use crate::support::world::{World, blob, eventually, manifest, read};
+use crate::support::world::{World, blob, eventually, manifest, pause_time, read};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
@@ -180,6 +180,7 @@ async fn consecutive_faults_open_the_circuit_breaker_and_one_probe_closes_it() {
 
 #[tokio::test]
 async fn missing_content_and_slow_blobs_do_not_open_the_circuit_breaker() {
+    pause_time();
     let timeouts = Timeouts { answer: Duration::from_secs(2), ..Timeouts::default() };
     let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     let slow = image(11);
@@ -247,6 +248,7 @@ async fn a_running_download_continues_while_the_circuit_breaker_is_open() {
 
 #[tokio::test]
 async fn stalled_manifest_bodies_open_the_circuit_breaker() {
+    pause_time();
     let timeouts = Timeouts { answer: Duration::from_millis(300), ..Timeouts::default() };
     let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     for n in 0..12 {

@@ -1,7 +1,7 @@
 //! Tags over time. Each test covers one state of a cached tag. Tags that expire soon are tested in `refresh_ahead`, tags that
 //! are not cached in `error_kinds`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roadstead_base::config::Timeouts;
 use roadstead_loadtest::image::Image;
@@ -10,7 +10,7 @@ use roadstead_loadtest::registry::{self, Effect, Fault, Kind};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::OnNotFound;
 
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{World, blob, eventually, manifest, pause_time};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
@@ -142,6 +142,7 @@ async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
 
 #[tokio::test]
 async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days() {
+    pause_time();
     // The last fault is an upstream that does not answer, which takes this long.
     let timeouts = Timeouts { stale: Duration::from_secs(8), ..Timeouts::default() };
     let world = World::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await;
@@ -188,6 +189,7 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
 async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lookup() {
     const LATE: Duration = Duration::from_secs(6);
     const DEADLINE: Duration = Duration::from_secs(8);
+    pause_time();
     assert_eq!(Timeouts::default().stale, Duration::from_secs(2));
     let timeouts = Timeouts { stale: DEADLINE, ..Timeouts::default() };
     let mut configs = vec![registry::Config::default(); 3];
@@ -201,7 +203,7 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
     world.upstreams[0].set_faults([Fault::latency(LATE)]);
     world.upstreams[1].set_faults([Fault::new(Effect::Hold).on(Kind::Token)]);
     let pull = async || {
-        let began = Instant::now();
+        let began = tokio::time::Instant::now();
         let answer = world.get(&manifest("a", "x")).await;
         assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=0; detail=timeout");
         assert_eq!(answer.digest(), image.digest());

@@ -10,7 +10,7 @@ use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, TokenRefusal};
 use roadstead_proto::configuration::upstream::OnError;
 
-use crate::support::world::{Answer, World, blob, eventually, manifest};
+use crate::support::world::{Answer, World, blob, eventually, manifest, pause_time};
 
 /// A short timeout for silent upstreams, and the default ones otherwise, because machines may be slow.
 fn timeouts_for(case: &Case) -> Timeouts {
@@ -228,6 +228,7 @@ async fn assert_error(expected: &Expected, (operation, method, path): Operation)
 
 #[tokio::test]
 async fn row_nothing_cached_and_the_upstream_fails_is_an_error_and_no_other_upstream_is_asked_for_the_name() {
+    pause_time();
     for expected in faults() {
         // In parallel, so that the test waits for a silent upstream only once.
         join_all(operations().into_iter().map(|operation| assert_error(&expected, operation))).await;
@@ -242,6 +243,7 @@ async fn assert_skipped(case: &Case, (operation, method, path): Operation) {
 
 #[tokio::test]
 async fn on_error_next_continues_after_every_fault_for_every_operation() {
+    pause_time();
     for (case, ..) in faults() {
         join_all(operations().into_iter().map(|operation| assert_skipped(&case, operation))).await;
     }
@@ -316,6 +318,7 @@ async fn row_nothing_cached_a_name_without_library_at_docker_hub_gets_a_hint() {
 
 #[tokio::test]
 async fn referrers_are_an_error_when_the_upstream_of_the_image_fails() {
+    pause_time();
     for (case, status, ..) in faults() {
         // Without a token the image cannot be pulled in the first place.
         if case.credentials.is_some() {

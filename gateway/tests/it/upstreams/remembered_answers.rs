@@ -11,7 +11,7 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
 
 use crate::support::front::{Front, Reply, Script, To};
-use crate::support::world::{OtherGateway, World, eventually, manifest};
+use crate::support::world::{OtherGateway, World, eventually, manifest, pause_time};
 
 const SECOND: Duration = Duration::from_secs(1);
 const UPSTREAM: &str = "api/v4/virtual_registries/container/upstreams/1";
@@ -175,6 +175,7 @@ async fn a_refusal_ends_the_cached_list() {
 
 #[tokio::test]
 async fn a_slow_answer_replaces_the_stale_list() {
+    pause_time();
     let world = world().await;
     let old = world.get("a/tags/list").await.body;
     world.upstream().push("a", "y", &Image::builder(3).layers(&[10]).build());

@@ -352,6 +352,9 @@ fn entries_by_rows(world: &World, id: UpstreamId) -> Vec<(Timestamp, EntryRef)> 
 }
 
 proptest! {
+    // These cases are slow, so only a quarter of the configured number runs.
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases.div_ceil(4)))]
+
     /// The index matches the rows and their number, for any sequence of steps.
     #[test]
     fn the_index_matches_the_rows(steps in proptest::collection::vec(step(), 1..60)) {

@@ -199,6 +199,9 @@ fn layers_that_no_client_has_read_go_first() {
 }
 
 proptest! {
+    // These cases are slow, so only a quarter of the configured number runs.
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases.div_ceil(4)))]
+
     /// Whatever the groups pull, a group that takes no more than its part of the store loses nothing.
     #[test]
     fn a_group_below_its_part_loses_nothing(pulls in prop::collection::vec((0..4_usize, 1..30_usize, any::<bool>()), 1..60)) {

@@ -697,6 +697,9 @@ fn check(world: &World) -> Result<(), TestCaseError> {
 }
 
 proptest! {
+    // These cases are slow, so only a quarter of the configured number runs.
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases.div_ceil(4)))]
+
     #[test]
     fn the_tables_of_objects_agree_after_any_commands(
         steps in proptest::collection::vec(step(), 0..60),

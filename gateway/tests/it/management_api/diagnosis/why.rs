@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::management_api::{ApiClient, ManagementWorld};
 use crate::support::answer::{Answer, read};
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
+use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time};
 
 impl ApiClient<'_> {
     async fn why(self, text: &str) -> Value {
@@ -76,6 +76,7 @@ async fn a_story_continues_the_steps_that_were_explained() {
 
 #[tokio::test]
 async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
+    pause_time();
     let timeouts = Timeouts { resume_pause_max: Duration::from_millis(2), ..Timeouts::default() };
     let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |settings| {
         settings[0].name = "confidential".to_owned();
