@@ -13,7 +13,6 @@ permissions:
   contents: read
 
 env:
-  CARGO_INCREMENTAL: 0
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:

@@ -96,7 +96,7 @@ async fn pull_through(marker: &str, (file, command): (&str, &str), options: &str
         &format!("roadstead node --node-id 1 --data-dir node --listen 10.0.0.1:7000 {}", certificate("node")),
     );
     sandbox.until(&format!("roadstead cluster init --node 10.0.0.1:7000 {}", certificate("admin")));
-    bucket::serve("10.0.0.1:9000", &sandbox.path("s3")).await;
+    let _s3 = bucket::start(&sandbox, "10.0.0.1:9000");
     let (_upstream, image) =
         upstream_with(Config { listen: ([10, 0, 0, 1], 5000).into(), ..Config::default() }, &[100_000, 2 << 20]).await;
     let [first, _second] = ["gw-a", "gw-b"].map(|name| start_gateway(&sandbox, name, options));

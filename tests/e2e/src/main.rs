@@ -10,6 +10,7 @@ mod disks;
 mod gitlab;
 mod load_balancers;
 mod load_driver;
+mod metric_names;
 mod monitoring;
 mod object_stores;
 mod provider;

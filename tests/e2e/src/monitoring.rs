@@ -1,4 +1,4 @@
-//! The files in `deploy/monitoring`, with promtool. `cli/tests/it/cluster/metrics.rs` checks that their metrics exist.
+//! The files in `deploy/monitoring`, with promtool. `tests/e2e/src/metric_names.rs` checks that their metrics exist.
 
 use std::collections::BTreeSet;
 

@@ -41,9 +41,9 @@ fn storage_suite_over_s3(address: &str, checks_signatures: &str, filters: &str) 
     storage_suite(&variables, &format!("conformance::s3 cloud:: --skip azure_is {filters}"));
 }
 
-async fn start_s3(sandbox: &Sandbox) {
+fn start_s3(sandbox: &Sandbox) -> Process {
     sandbox.run("mkdir -p s3/test");
-    bucket::serve(S3, &sandbox.path("s3")).await;
+    bucket::start(sandbox, S3)
 }
 
 fn start_moto(sandbox: &Sandbox) -> Process {
@@ -97,10 +97,10 @@ async fn get(blob: &Blob) -> reqwest::Response {
     http_client().get(url_of(blob)).send().await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn s3_passes_the_storage_suite() {
+#[test]
+fn s3_passes_the_storage_suite() {
     let sandbox = Sandbox::new();
-    start_s3(&sandbox).await;
+    let _s3 = start_s3(&sandbox);
     // s3s-fs has no SHA-512 keys, creates missing buckets, and denies the abort of a missing upload. moto covers these cases.
     let skipped = "--skip both_digest_algorithms_are_supported --skip listings_contain_the_stored_objects --skip a_missing_bucket \
                    --skip the_record_of_an_aborted_upload";
@@ -110,7 +110,7 @@ async fn s3_passes_the_storage_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
     let world = World::new().await;
-    start_s3(&world.sandbox).await;
+    let _s3 = start_s3(&world.sandbox);
     let large = world.largest();
     let roadstead = world.serve(S3_SETTINGS);
     roadstead.logged("detected the capabilities of the object store");
@@ -154,7 +154,7 @@ async fn s3_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_has_no_parts_left_of_the_upload_of_a_killed_gateway() {
     let world = World::new().await;
-    start_s3(&world.sandbox).await;
+    let _s3 = start_s3(&world.sandbox);
     let uploads = format!("{OBJECTS}/uploads");
     world.upstream.set_bandwidth(Bandwidth::total(10_000_000));
     let roadstead = world.serve(S3_SETTINGS);
@@ -183,7 +183,7 @@ async fn s3_that_is_down_does_not_stop_pulls_but_a_wrong_secret_ends_the_start()
     world.pull();
     assert!(!roadstead.stop().logged.contains(SECRET_KEY));
 
-    start_s3(&world.sandbox).await;
+    let _s3 = start_s3(&world.sandbox);
     world.sandbox.write("secret", "wrong-secret");
     let printed = world.sandbox.fails("roadstead serve --config serve.toml");
     assert!(printed.contains("the store refuses the signature") && !printed.contains("wrong-secret"), "{printed}");

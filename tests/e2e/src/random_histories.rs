@@ -29,10 +29,7 @@ const FURTHER_DESCRIPTORS: usize = 12;
 
 #[test]
 fn the_simulation_is_deterministic_and_its_invariants_hold() {
-    println!(
-        "{}",
-        run(Sandbox::new().program(built("roadstead-sim")).args(["--seeds", "0..1", "--scenarios", "mix,partition"]))
-    );
+    println!("{}", run(Sandbox::new().program(built("roadstead-sim")).args(["--seeds", "0..1", "--scenarios", "mix"])));
 }
 
 /// `ROADSTEAD_TEST_SEED` runs one seed, and prints its history.

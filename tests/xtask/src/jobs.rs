@@ -22,8 +22,8 @@ pub struct Job {
 }
 
 /// With `--tests`, the programs have the features of the tests, so nothing is compiled twice.
-const BUILD: &str = "cargo build --workspace --locked --bins --tests";
-const BUILD_RELEASE: &str = "cargo build --workspace --locked --release";
+const BUILD: &str = "cargo build --workspace --locked --tests --bin roadstead --bin test-bucket";
+const BUILD_RELEASE: &str = "cargo build --workspace --locked --release --bins --test e2e";
 const TOOLS: &str = ".ci/tools e2e";
 
 /// Runs the end-to-end tests that a filterset of nextest selects.
@@ -54,26 +54,38 @@ use Tier::{Gate, Guards, Long, Task};
 #[rustfmt::skip]
 pub const JOBS: &[Job] = &[
     job("format", Gate, "the format of the sources", &["cargo fmt --all --check"]),
-    job("lints", Gate, "clippy, and the program without the features that tests add", &[
+    job("lints", Gate, "clippy", &[
         "cargo clippy --workspace --all-targets --locked -- -D warnings",
         "cargo clippy --workspace --test e2e --locked -- -D warnings",
+    ]),
+    job("documentation", Gate, "the documentation of the program's crates, and that they compile without the features that tests add", &[
+        "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked --workspace --exclude=roadstead-{e2e,loadtest,model,proto-generate,sim,testkit}",
         "cargo check --locked",
     ]),
-    job("documentation", Gate, "the documentation of the crates", &["RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked"]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
     job("clients", Gate, "real clients, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
-        "not test(/^(cluster::trials|load_|monitoring|provider|unusual_|year)|emulated|podman_gets|buildah|replace_each_other|real_processes_keep/) \
+        "not test(/^(cluster::trials|load_|monitoring|provider|unusual_|year)|emulated|storage_suite|podman_gets|buildah|replace_each_other|real_processes_keep/) \
          or test(/trials::(herd|handover|quorum|leader)::|leader_is_partitioned/)"
     )]),
 
-    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/base/src/metadata/", "gateway/cache/src/", "tests/e2e/src/cluster/"]),
-        "all trials of a cluster", &[TOOLS, BUILD, e2e!("test(/^cluster::/)")]),
-    job("model", Guards(&["gateway/cache/src/", "gateway/upstream/src/", "tests/model/", "tests/e2e/src/random_histories.rs"]),
-        "the model of the promises against real processes", &[TOOLS, BUILD, e2e!("test(real_processes_keep)")]),
+    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/base/src/metadata/", "gateway/cache/src/", "tests/e2e/src/cluster/", "tests/sim/"]),
+        "all trials of a cluster, and simulated partitions", &[
+        TOOLS,
+        BUILD,
+        r#""$TARGET/debug/roadstead-sim" --seeds 0..1 --scenarios smoke,partition"#,
+        e2e!("test(/^cluster::/)"),
+    ]),
+    job("model", Guards(&["gateway/access/", "gateway/cache/", "gateway/src/pull/", "gateway/upstream/", "node/state/", "tests/model/", "tests/sim/", "tests/e2e/src/random_histories.rs"]),
+        "the model of the promises, simulated and against real processes", &[
+        TOOLS,
+        BUILD,
+        r#""$TARGET/debug/roadstead-sim" --seeds 0..20 --scenarios promises"#,
+        e2e!("test(real_processes_keep)"),
+    ]),
     job("engines", Guards(&["gateway/src/pull/", "docs/users/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
     job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
-        "emulators of S3, Azure and Google Cloud Storage", &[".ci/tools e2e emulators", BUILD, e2e!("test(emulated)")]),
+        "the storage suite over S3, and emulators of the clouds", &[".ci/tools e2e emulators", BUILD, e2e!("test(/emulated|storage_suite/)")]),
     job("certificates", Guards(&["Cargo.lock", "proto/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
         "registries with unusual certificates and responses", &[TOOLS, BUILD, e2e!("test(/^unusual_registries::/)")]),
     job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
@@ -94,11 +106,13 @@ pub const JOBS: &[Job] = &[
         "the load driver, its scenarios and its report", &[TOOLS, BUILD, e2e!("test(/^load_driver::/)")]),
     job("monitoring", Guards(&["deploy/monitoring/", "docs/operators/runbook.md", "tests/e2e/src/monitoring.rs"]),
         "the alerts and the dashboard", &[TOOLS, BUILD, e2e!("test(/^monitoring::/)")]),
+    job("schema", Guards(&["Cargo.lock", "proto/schema/", "proto/generate"]),
+        "that the generated protobuf code is current", &["cargo test --workspace --locked --bin roadstead-proto-generate"]),
     job("dependencies", Guards(&["Cargo.lock", "Cargo.toml", "deny.toml"]),
         "licences, sources and bans of crates", &[".ci/tools linters", "cargo deny --workspace --locked check --hide-inclusion-graph licenses sources bans"]),
     job("workflows", Guards(&[".github/"]), "the workflows, by actionlint", &[".ci/tools linters", "actionlint"]),
 
-    job("long-simulation", Long, "50 seeds of each scenario", &["CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo run --locked -p roadstead-sim -- --seeds 0..50"]),
+    job("long-simulation", Long, "50 seeds of each scenario", &[BUILD_RELEASE, r#""$TARGET/release/roadstead-sim" --seeds 0..50"#]),
     job("long-model", Long, "the model of the promises: 1,000 seeds simulated, and 60 with processes", &[
         TOOLS,
         BUILD_RELEASE,
@@ -132,11 +146,16 @@ pub const JOBS: &[Job] = &[
         concat!("ROADSTEAD_TERRAFORM=tofu ", e2e!("test(/^provider::/)")),
         ".ci/aws long",
     ]),
-    job("long-properties", Long, "10,000 cases of each property", &["PROPTEST_CASES=10000 cargo test --workspace --locked --lib --bins --no-fail-fast"]),
+    job("long-properties", Long, "10,000 cases of the properties of parsers, and 1,000 of those of the state machine", &[
+        "PROPTEST_CASES=10000 cargo test --workspace --locked --lib --bins --no-fail-fast",
+        "PROPTEST_CASES=1000 cargo test --workspace --locked --test it -- anonymous_pulls:: entries:: eviction_by_group:: objects:: replicas:: stories::",
+    ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
     job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|replace_each_other/)")]),
+    job("bench", Task, "a benchmark by name: scale, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
+    job("compare", Task, "Roadstead against other caches; the arguments are those of loadtest/compare", &["loadtest/compare \"$@\""]),
     job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),
     job("golden", Task, "write the golden files and the generated pages again", &[
         "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current the_documentation_is_up_to_date",
@@ -144,7 +163,16 @@ pub const JOBS: &[Job] = &[
 ];
 
 /// What the jobs themselves are built on. A change there requires all jobs that guard paths.
-const COMMON_PATHS: &[&str] = &["tests/kit/", "tests/e2e/src/support/", ".ci/tools", ".config/"];
+const COMMON_PATHS: &[&str] = &[
+    "tests/kit/",
+    "tests/xtask/",
+    "tests/e2e/src/support/",
+    "tests/e2e/test_bucket.rs",
+    ".ci/tools",
+    ".ci/lib/tools.sh",
+    ".ci/lib/conda.sh",
+    ".config/",
+];
 
 /// The jobs that guard one of these files.
 pub fn required_by(files: &[&str]) -> Vec<&'static Job> {

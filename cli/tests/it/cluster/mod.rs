@@ -2,7 +2,6 @@
 
 mod docs;
 mod members;
-mod metrics;
 mod refusals;
 mod restore;
 mod revocation;

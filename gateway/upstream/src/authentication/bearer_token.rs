@@ -135,7 +135,8 @@ fn may_see_credentials(registry: &Url, token_host: Option<&Namespace>, realm: &U
     match (registry.host(), realm.host()) {
         _ if token_host.is_some_and(|host| host.is_host_of(realm)) => true,
         (Some(Host::Domain(a)), Some(Host::Domain(b))) if a != b => {
-            matches!((psl::domain_str(a), psl::domain_str(b)), (Some(a), Some(b)) if a == b)
+            let [a, b] = [a, b].map(|host| psl2::lookup(host)?.registrable_domain());
+            a.is_some() && a == b
         }
         // An IP address has no domain, though the public suffix list would find one: 0.1 in 10.0.0.1.
         (registry, realm) => registry.is_some() && registry == realm,

@@ -11,9 +11,9 @@ use reqwest::Client;
 use crate::cluster::network::Network;
 use crate::cluster::upstream::TestUpstream;
 use crate::cluster::world::{Member, Shape, TIMEOUT, free_address};
-use roadstead_testkit::bucket::SECRET_KEY;
+use roadstead_testkit::bucket::{self, SECRET_KEY};
 use roadstead_testkit::cluster::Cluster;
-use roadstead_testkit::{Process, Sandbox, built, http_client, loadtest_program, roadstead_program, wait_until};
+use roadstead_testkit::{Process, Sandbox, built, loadtest_program, roadstead_program, wait_until};
 
 /// The bucket of the default region. The bucket of another region has the region's name as a suffix.
 const BUCKET: &str = "trials";
@@ -30,16 +30,7 @@ pub(crate) async fn start_s3(network: &Network, sandbox: &Sandbox, shape: Shape)
     for bucket in [BUCKET.to_owned()].into_iter().chain(shape.region.map(|region| format!("{BUCKET}-{region}"))) {
         fs::create_dir_all(sandbox.path("s3").join(bucket)).unwrap();
     }
-    let mut command = location.command(sandbox, &built("test-bucket"));
-    command.args(["--listen", &address.to_string()]);
-    command.args(["--access-key", "AKID", "--secret-key", SECRET_KEY]).arg(sandbox.path("s3"));
-    let mut process = sandbox.spawn("s3", command);
-    let client = http_client();
-    wait_until("the S3 server answers", TIMEOUT, async || {
-        process.assert_running();
-        client.get(format!("http://{address}/")).send().await.is_ok()
-    })
-    .await;
+    let process = bucket::start_by(location.command(sandbox, &built("test-bucket")), sandbox, &address.to_string());
     network.started("s3", process.id());
     (process, network.reachable("s3", address).await)
 }

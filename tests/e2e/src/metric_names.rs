@@ -2,28 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use roadstead_loadtest::registry::Fault;
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Config, Fault, Upstream};
+use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
+use roadstead_testkit::cluster::{ADMIN_TOKEN, Cluster, NodeProcess};
+use roadstead_testkit::{Roadstead, Sandbox, TIMEOUT, files, repository};
 use serde_json::Value;
 
-use super::world::Cluster;
-use crate::world::{TAG, TO_LOOPBACK, World};
-use roadstead_testkit::cluster::NodeProcess;
-use roadstead_testkit::{Roadstead, TIMEOUT, bucket, command, files};
+use crate::support::{GATEWAY, REGISTRY_URL, pull_blob, until_idle, upstream_with};
 
-const ADMIN: &str = "rst_1111111111111111111111111111111111111111111111111111111111111111";
+const S3: &str = "127.0.0.1:9000";
 /// Prometheus adds these labels, and renames those of a metric that have the same name.
 const TARGET_LABELS: [&str; 5] = ["job", "instance", "cluster", "namespace", "pod"];
 
 /// The type and the label names of each metric.
 type Metrics = BTreeMap<String, (String, BTreeSet<String>)>;
-
-fn repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
-}
 
 fn read(path: &str) -> String {
     fs::read_to_string(repository(path)).unwrap()
@@ -127,43 +122,50 @@ fn assert_labels_exist(metrics: &Metrics) {
 }
 
 /// A gateway with a bucket, a storage budget and a second region, which some metrics need.
-async fn gateway(cluster: &Cluster, node: &NodeProcess) -> Command {
-    let world = &cluster.world;
-    fs::create_dir_all(world.path("s3/images")).unwrap();
-    let s3 = bucket::serve_with_keys("127.0.0.1:0", &world.path("s3"), "AKID", "secret").await;
+fn start_gateway(sandbox: &Sandbox, cluster: &Cluster, node: &NodeProcess, upstream: &Upstream) -> Roadstead {
     let settings = format!(
         "storage_budget = '10GB'
         storage.regions.far.s3 = {{ bucket = 'images', region = 'far' }}
         [storage.s3]
         bucket = 'images'
-        endpoint = 'http://{s3}'
+        endpoint = 'http://{S3}'
         allow_http = true
-        access_key_id = 'AKID'
+        access_key_id = '{ACCESS_KEY}'
         secret_access_key_env = 'S3_SECRET'"
     );
-    let mut gateway = cluster.gateway_without_storage("gw-a", &[&node.address]);
-    gateway.args(["--config", &world.write("gateway.toml", &settings), "--upstream", &world.upstream_arg()]);
-    gateway.args(TO_LOOPBACK).args(["--anonymous-pull", "true"]);
-    gateway.env("S3_SECRET", "secret").env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
-    gateway
+    sandbox.write("gateway.toml", &settings);
+    let options = format!(
+        "--config gateway.toml --listen {GATEWAY} --peer-listen 127.0.0.1:0 --upstream local={} --anonymous-pull true \
+         --allow-upstream-network 127.0.0.0/8",
+        upstream.url()
+    );
+    let mut gateway = cluster.gateway_of("gw-a", &[&node.address]);
+    gateway.args(options.split_whitespace()).env("S3_SECRET", SECRET_KEY).env("ROADSTEAD_ADMIN_TOKEN", ADMIN_TOKEN);
+    Roadstead::from(sandbox.spawn("gateway", gateway)).until_it_serves()
+}
+
+fn pull(sandbox: &Sandbox, image: &Image) {
+    sandbox.run(&format!("curl -fsS {REGISTRY_URL}/library/demo/manifests/1"));
+    for blob in image.blobs() {
+        pull_blob(sandbox, blob);
+    }
 }
 
 /// Causes the series that need an event: a token that expires, a download, a rate budget, an open circuit breaker.
-async fn use_gateway(world: &World, gateway: &Roadstead) {
-    let mut token = command(&world.path(""), &["token", "create", "ci", "--role", "reader", "--expires-in", "90d"]);
-    let created = token.args(["--url", &gateway.url]).env("ROADSTEAD_TOKEN", ADMIN).output().unwrap();
-    assert!(created.status.success(), "{created:?}");
+async fn use_gateway(sandbox: &Sandbox, gateway: &Roadstead, upstream: &Upstream, image: &Image) {
+    sandbox.set("ROADSTEAD_TOKEN", ADMIN_TOKEN);
+    sandbox.run(&format!("roadstead token create ci --role reader --expires-in 90d --url {}", gateway.url));
 
     let budget =
         ["ratelimit-limit", "ratelimit-remaining"].map(|name| Fault::header(name, "100;w=21600").on_manifests());
-    world.upstream.set_faults(budget);
-    world.pull(gateway, TAG).await;
-    world.until_recorded(gateway).await;
+    upstream.set_faults(budget);
+    pull(sandbox, image);
+    until_idle(gateway).await;
 
     let limited = [Fault::status(429, "TOOMANYREQUESTS"), Fault::header("retry-after", "600")];
-    world.upstream.set_faults(limited.map(Fault::on_manifests));
+    upstream.set_faults(limited.map(Fault::on_manifests));
     for tag in ["refused", "not-sent"] {
-        assert_eq!(world.get(gateway, &format!("manifests/{tag}")).await.status(), 429);
+        assert!(sandbox.fails(&format!("curl -fsS {REGISTRY_URL}/library/demo/manifests/{tag}")).contains("429"));
     }
 }
 
@@ -178,21 +180,23 @@ fn differences(documented: &Metrics, scraped: &Metrics) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn documents_alerts_and_the_dashboard_name_the_metrics_of_a_cluster() {
-    let cluster = Cluster::new().await;
-    let world = &cluster.world;
+    let sandbox = Sandbox::new();
+    sandbox.run("mkdir -p s3/images");
+    let _s3 = bucket::start(&sandbox, S3);
+    let (upstream, image) = upstream_with(Config::default(), &[100_000]).await;
+    let cluster = Cluster::new(sandbox.path(""));
     let node = cluster.create();
-    let gateway = Roadstead::start(gateway(&cluster, &node).await);
-    use_gateway(world, &gateway).await;
+    let gateway = start_gateway(&sandbox, &cluster, &node, &upstream);
+    use_gateway(&sandbox, &gateway, &upstream, &image).await;
 
     let of_gateways = reference(&["Metrics of every process", "Metrics of gateways"]);
     let of_nodes = reference(&["Metrics of every process", "Metrics of nodes"]);
     // Background tasks set some of the gauges.
     let deadline = Instant::now() + TIMEOUT;
     let (at_gateway, at_node) = loop {
-        world.pull(&gateway, TAG).await;
-        let at_gateway = world.metrics(&gateway).await;
-        let at_node = world.client.get(format!("{}/metrics", node.admin_url)).send().await.unwrap();
-        let at_node = at_node.text().await.unwrap();
+        pull(&sandbox, &image);
+        let [at_gateway, at_node] =
+            [&gateway.admin_url, &node.admin_url].map(|url| sandbox.run(&format!("curl -fsS {url}/metrics")));
         let wrong = [differences(&of_gateways, &parse(&at_gateway)), differences(&of_nodes, &parse(&at_node))];
         if wrong.iter().all(Vec::is_empty) {
             break (at_gateway, at_node);
@@ -217,6 +221,4 @@ async fn documents_alerts_and_the_dashboard_name_the_metrics_of_a_cluster() {
     let downloads =
         value(&at_gateway, "roadstead_upstream_download_seconds_count{group=\"default\",upstream=\"local\"}");
     assert!(downloads >= 1.0);
-    gateway.stop();
-    node.process.stop();
 }
