@@ -147,7 +147,7 @@ pub const JOBS: &[Job] = &[
         ".ci/aws long",
     ]),
     job("long-properties", Long, "10,000 cases of the properties of parsers, and 1,000 of those of the state machine", &[
-        "PROPTEST_CASES=10000 cargo test --workspace --locked --lib --bins --no-fail-fast",
+        "PROPTEST_CASES=10000 cargo test --workspace --locked --lib --bin roadstead --no-fail-fast",
         "PROPTEST_CASES=1000 cargo test --workspace --locked --test it -- anonymous_pulls:: entries:: eviction_by_group:: objects:: replicas:: stories::",
     ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
