@@ -58,6 +58,8 @@ x-gateway-environment: &gateway-environment
   ROADSTEAD_SECRET_KEY_FILE: /secrets/secret-key
   ROADSTEAD_ADMIN_TOKEN_FILE: /secrets/admin-token
   ROADSTEAD_STORAGE_BUDGET: ${ROADSTEAD_STORAGE_BUDGET:-50GB}
+  # Both gateways and the bucket share one disk.
+  ROADSTEAD_BLOB_DISK: ${ROADSTEAD_BLOB_DISK:-10GB}
   ROADSTEAD_STORAGE_S3_ENDPOINT: http://s3:3900
   ROADSTEAD_STORAGE_S3_ALLOW_HTTP: "true"
   ROADSTEAD_STORAGE_S3_REGION: garage

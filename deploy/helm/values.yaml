@@ -19,6 +19,8 @@ config:
   drain_delay: 10s
   # The pods get as much time to end as these two settings require.
   drain_timeout: 60s
+  # Copies of blobs on the disk of the machine. `gateways.resources` requests the space.
+  blob_disk: 8GiB
   # Also applies to the nodes.
   log_format: text
 
@@ -86,9 +88,9 @@ gateways:
   targetCpu: 70
   # Environment variables, such as `HTTPS_PROXY` for upstreams, or `OTEL_EXPORTER_OTLP_ENDPOINT` for traces.
   env: {}
-  # Memory: at least 700 MiB more than `blob_memory` in `config`.
+  # A quarter of the memory limit keeps blobs. Storage: `blob_disk` in `config`, and room for running downloads.
   resources:
-    requests: {cpu: 500m, memory: 1Gi}
+    requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 10Gi}
     limits: {memory: 2Gi}
   nodeSelector: {}
   tolerations: []

@@ -2279,14 +2279,14 @@ pub struct WatchRequest {
     #[prost(uint64, tag = "1")]
     pub after: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchEvent {
     #[prost(oneof = "watch_event::Event", tags = "1, 2")]
     pub event: ::core::option::Option<watch_event::Event>,
 }
 /// Nested message and enum types in `WatchEvent`.
 pub mod watch_event {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Event {
         /// every change up to this revision has been sent
         #[prost(uint64, tag = "1")]
@@ -2302,16 +2302,16 @@ pub struct TagChanged {
     #[prost(message, optional, tag = "2")]
     pub row: ::core::option::Option<TagEntry>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    #[prost(oneof = "change::Kind", tags = "2, 3, 4")]
+    #[prost(oneof = "change::Kind", tags = "2, 3, 4, 5")]
     pub kind: ::core::option::Option<change::Kind>,
 }
 /// Nested message and enum types in `Change`.
 pub mod change {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "2")]
         Configuration(super::ConfigurationChanged),
@@ -2319,10 +2319,17 @@ pub mod change {
         Purged(super::EntryRef),
         #[prost(message, tag = "4")]
         Tag(super::TagChanged),
+        #[prost(message, tag = "5")]
+        Evicted(super::EntriesEvicted),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigurationChanged {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EntriesEvicted {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<EntryRef>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Outcome {
     #[prost(
@@ -2672,6 +2679,12 @@ pub struct Report {
     /// named by a manifest, and just found missing at its upstream
     #[prost(message, repeated, tag = "9")]
     pub deleted_content: ::prost::alloc::vec::Vec<EntryRef>,
+    /// what its disk tier takes
+    #[prost(uint64, tag = "10")]
+    pub disk_bytes: u64,
+    /// absent without a disk tier
+    #[prost(uint64, optional, tag = "11")]
+    pub disk_limit_bytes: ::core::option::Option<u64>,
 }
 /// The rate limits of a source for one group. Durations instead of points in time, because clocks differ.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,6 +14,7 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::time::Timestamp;
 
+use crate::disk_tier::DiskTier;
 use crate::error::{BodyError, Operation, Rejection, StorageError};
 use crate::temp_file::TempFile;
 
@@ -54,6 +56,17 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// Like [`BlobStore::get`], but always from the slow tier: to find damage, and without effect on the content in memory.
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.get(key, size, range).await
+    }
+
+    /// The disk tier, if the store has one.
+    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
+        None
+    }
+
+    /// Whether a read from byte `at` would now come from the disk tier, and neither from memory nor from the bucket.
+    fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {
+        let _ = (key, at);
+        false
     }
 
     /// Reads `body` to its end and commits the object, which is visible and durable after `Ok`.

@@ -38,15 +38,21 @@ impl ChecksumKeys {
         let derive = |secret: &[u8; 32]| ChecksumKey {
             blocks: blake3::derive_key("Roadstead checksums 1: blocks", secret),
             tag: blake3::derive_key("Roadstead checksums 1: tag", secret),
+            disk_tier: blake3::derive_key("Roadstead checksums 1: disk tier", secret),
         };
         Self(std::iter::once(current).chain(previous).map(derive).collect())
+    }
+
+    pub(crate) fn current(&self) -> ChecksumKey {
+        self.0[0]
     }
 }
 
 #[derive(Clone, Copy)]
-struct ChecksumKey {
+pub(crate) struct ChecksumKey {
     blocks: [u8; 32],
     tag: [u8; 32],
+    pub(crate) disk_tier: [u8; 32],
 }
 
 impl ChecksumKey {
@@ -134,7 +140,7 @@ pub(crate) struct ChecksumBuilder {
 impl ChecksumBuilder {
     /// New checksums use the current key.
     pub(crate) fn new(keys: &ChecksumKeys) -> Self {
-        Self::with_key(keys.0[0])
+        Self::with_key(keys.current())
     }
 
     fn with_key(key: ChecksumKey) -> Self {

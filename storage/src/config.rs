@@ -12,7 +12,7 @@ use crate::cloud::ca_file::CaFile;
 
 /// Memory for readers beyond the memory tier. Enough for some 500 stalled clients with a block each, or a dozen long
 /// uncached reads at full speed, and still small for an operator.
-const READER_MEMORY_DEFAULT: u64 = 128 * 1024 * 1024;
+const READER_MEMORY_DEFAULT: u64 = 192 * 1024 * 1024;
 /// With less, not even one chunk could be loaded, held and returned.
 const READER_MEMORY_MIN: u64 = 4 * CHUNK_BYTES;
 /// Memory for checksums that is always available. Covers 16 GiB of content.
@@ -34,6 +34,17 @@ pub struct Config {
     /// Free-space floor of a local directory's disk, in bytes. Below it nothing more is stored, but stored objects are
     /// still read.
     pub min_free_bytes: u64,
+    /// The disk tier over a bucket, if there is one.
+    pub disk: Option<DiskConfig>,
+}
+
+/// Settings of the [disk tier](crate::disk_tier).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiskConfig {
+    /// Its folder. Created if missing.
+    pub path: PathBuf,
+    /// What it may take. By default half of the space that other files leave.
+    pub max_bytes: Option<u64>,
 }
 
 /// Where objects are stored.
@@ -157,6 +168,7 @@ impl Config {
             reader_bytes: READER_MEMORY_DEFAULT,
             upload_bytes: UPLOAD_MEMORY_DEFAULT,
             min_free_bytes: MIN_FREE_SPACE_DEFAULT,
+            disk: None,
         }
     }
 

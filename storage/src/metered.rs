@@ -19,6 +19,7 @@ use roadstead_proto::trace::{Span, SpanKind};
 use tokio::time::Instant;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
+use crate::disk_tier::DiskTier;
 use crate::error::{Operation, StorageError};
 use crate::metrics::{Outcome, TierMetrics};
 use crate::temp_file::TempFile;
@@ -92,6 +93,14 @@ impl BlobStore for MeteredStore {
 
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.measure_read(self.inner.get_uncached(key, size, range)).await
+    }
+
+    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
+        self.inner.disk_tier()
+    }
+
+    fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {
+        self.inner.reads_from_disk(key, at)
     }
 
     async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {

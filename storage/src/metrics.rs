@@ -4,18 +4,20 @@
 //! `roadstead_storage_transferred_bytes_total`.
 
 use opentelemetry::KeyValue;
-use opentelemetry::metrics::{Counter, Histogram, Meter};
+use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter};
 
 use crate::cloud::capabilities::{Capabilities, CapabilityAnswer};
 use crate::error::{Operation, StorageErrorKind};
-use crate::memory_caches::{ChecksumMemory, ChunkMemory};
-use crate::read_budget::ReadBudget;
+use crate::memory_use::caches::{ChecksumMemory, ChunkMemory};
+use crate::memory_use::read_budget::ReadBudget;
 
 const OPERATIONS: &str = "roadstead_storage_operations";
 const TRANSFERRED: &str = "roadstead_storage_transferred";
 const DURATION: &str = "roadstead_storage_operation_duration";
 const LOOKUPS: &str = "roadstead_storage_chunk_lookups";
 const CAPABILITY: &str = "roadstead_storage_capability";
+const DISK_EVENTS: &str = "roadstead_storage_disk_events";
+const DISK: &str = "roadstead_storage_disk";
 const MEMORY: &str = "roadstead_storage_memory";
 
 /// From a memory hit (microseconds) to a slow cloud store.
@@ -117,14 +119,18 @@ impl MemoryMetrics {
     pub(crate) fn new(
         meter: &Meter,
         chunks: &ChunkMemory,
-        [loads, reader_chunks, unsent_blocks]: [&ReadBudget; 3],
+        [loads, read_ahead, reader_chunks, unsent_blocks]: [&ReadBudget; 4],
     ) -> Self {
         observe_memory(meter, "chunks", {
             let chunks = chunks.clone();
             move || chunks.used()
         });
-        for (purpose, budget) in [("loads", loads), ("reader_chunks", reader_chunks), ("unsent_blocks", unsent_blocks)]
-        {
+        for (purpose, budget) in [
+            ("loads", loads),
+            ("read_ahead", read_ahead),
+            ("reader_chunks", reader_chunks),
+            ("unsent_blocks", unsent_blocks),
+        ] {
             let budget = budget.clone();
             observe_memory(meter, purpose, move || budget.used());
         }
@@ -145,6 +151,50 @@ impl MemoryMetrics {
             Lookup::Squeezed => "squeezed",
         };
         self.lookups.add(1, &[KeyValue::new("result", result)]);
+    }
+}
+
+/// What happened to a read, a write or a file of the disk tier.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum DiskEvent {
+    Hit,
+    Miss,
+    /// The bucket was faster.
+    Slow,
+    /// A file was missing, unreadable or changed.
+    Damaged,
+    /// There was no room, or too much waited to be written.
+    NotKept,
+    WriteFailed,
+    Evicted,
+}
+
+#[derive(Debug)]
+pub(crate) struct DiskMetrics {
+    events: Counter<u64>,
+    bytes: Gauge<u64>,
+}
+
+impl DiskMetrics {
+    /// In the order of [`DiskEvent`].
+    const EVENTS: [&str; 7] = ["hit", "miss", "slow", "damaged", "not_kept", "write_failed", "evicted"];
+
+    pub(crate) fn new(meter: &Meter) -> Self {
+        let events =
+            meter.u64_counter(DISK_EVENTS).with_description("Reads, failures and evictions of the disk tier.").build();
+        Self::EVENTS.into_iter().for_each(|event| events.add(0, &[KeyValue::new("event", event)]));
+        let bytes =
+            meter.u64_gauge(DISK).with_description("Used space and limit of the disk tier.").with_unit("By").build();
+        Self { events, bytes }
+    }
+
+    pub(crate) fn count(&self, event: DiskEvent) {
+        self.events.add(1, &[KeyValue::new("event", Self::EVENTS[event as usize])]);
+    }
+
+    pub(crate) fn set_usage(&self, (used, limit): (u64, u64)) {
+        self.bytes.record(used, &[KeyValue::new("kind", "used")]);
+        self.bytes.record(limit, &[KeyValue::new("kind", "limit")]);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! metered "store"        counts all calls, including memory hits
-//!   memory tier          chunks in memory; loads each chunk once for all concurrent readers
+//!   memory tier          chunks in memory; loads each chunk once for all concurrent readers, from the disk tier if that has it
 //!     verified           below memory, which puts bypass; above the object tier, whose commit waits for the digest check
 //!       metered "object" counts the calls that reach the store: the difference is what memory saved
 //!         object         parts, checksums, commit; verifies blocks when they are read
@@ -24,7 +24,9 @@ use crate::cloud::capabilities::{self, Capabilities, CapabilityAnswer, UnusableS
 use crate::cloud::client::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
 use crate::digest_check::VerifiedStore;
+use crate::disk_tier::DiskTier;
 use crate::error::{StorageErrorKind, with_causes};
+use crate::free_space::FreeSpaceFloor;
 use crate::memory_tier::{Memory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};
@@ -113,7 +115,7 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
             let options = object::Options { min_free_bytes, ..object::Options::local(upload_bytes, checksum_bytes) };
             let objects = ObjectTier::open_local(path, keys, options).await?;
             let segments = objects.segments();
-            Ok(Opened { store: stack(objects, config, meter), segments, capabilities: None })
+            Ok(Opened { store: stack(objects, config, meter).await, segments, capabilities: None })
         }
         Backend::Cloud(cloud) => {
             let options = object::Options::cloud(upload_bytes, checksum_bytes);
@@ -121,7 +123,7 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
             let (objects, capabilities) =
                 opened.map_err(|source| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(source) })?;
             let segments = objects.segments();
-            Ok(Opened { store: stack(objects, config, meter), segments, capabilities })
+            Ok(Opened { store: stack(objects, config, meter).await, segments, capabilities })
         }
     }
 }
@@ -218,11 +220,17 @@ impl BucketCheck {
 }
 
 /// Builds the stack over an existing object tier.
-pub fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Arc<dyn BlobStore> {
+pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Arc<dyn BlobStore> {
     observe_checksums(meter, objects.checksum_memory());
+    let disk = match &config.disk {
+        Some(disk) => {
+            Some(DiskTier::open(disk, FreeSpaceFloor(config.min_free_bytes), objects.checksum_keys(), meter).await)
+        }
+        None => None,
+    };
     let objects = Arc::new(MeteredStore::new(Arc::new(objects), "object", meter));
     let verified = Arc::new(VerifiedStore::new(objects));
     let memory = Memory { memory_bytes: config.chunk_bytes(), reader_bytes: config.reader_bytes };
-    let tiered = Arc::new(TieredStore::new(verified, memory, meter));
+    let tiered = Arc::new(TieredStore::new(verified, disk, memory, meter));
     Arc::new(MeteredStore::new(tiered, "store", meter))
 }

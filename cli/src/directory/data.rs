@@ -98,6 +98,11 @@ impl Directory {
         self.path.join("audit")
     }
 
+    /// Folder for copies of the blobs in a bucket.
+    pub(crate) fn disk_tier(&self) -> PathBuf {
+        self.path.join("cache")
+    }
+
     /// Folder for running downloads.
     pub(crate) fn spool(&self) -> PathBuf {
         self.path.join("spool")

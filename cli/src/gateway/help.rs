@@ -22,6 +22,7 @@ Environment:
   HTTPS_PROXY, HTTP_PROXY, ALL_PROXY, NO_PROXY  proxies for connections to upstreams
 
 Files in the data directory:
+  cache/       copies of blobs in the bucket; may be deleted at any time
   spool/       running downloads; may be deleted while no process runs
   audit/       audit records of the last minute, which are not in the bucket yet
   gateway-id   name of this gateway, if --gateway-id is not set

@@ -98,7 +98,9 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         .with_pulls(&settings, &exchange, &identities)
         .watch(telemetry.expiries(), stop.clone());
     let checksum_keys = open_buckets::checksum_keys(&key.keyring);
-    let storage = open_buckets::blobs(&settings, blobs.clone(), &checksum_keys, &telemetry.meter()).await?;
+    let storage =
+        open_buckets::blobs(&settings, blobs.clone(), directory.disk_tier(), &checksum_keys, &telemetry.meter())
+            .await?;
     let regions = open_buckets::regions(&settings, &cluster.region, &checksum_keys, &telemetry.meter())?;
 
     let dialer = Dialer::new(cluster.identity.clone());

@@ -23,6 +23,7 @@ Environment:
 Files in the data directory:
   node/        metadata: raft log and state
   blobs/       stored blobs, by digest
+  cache/       copies of blobs in the bucket; may be deleted at any time
   spool/       downloads that are not in the bucket yet; may be deleted while no process runs
   audit/       audit records of the last minute
   admin-token  admin token (mode 0600)

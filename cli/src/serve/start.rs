@@ -95,7 +95,8 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let key = secret_key::obtain(&directory.secret_key(), settings.secret_key.as_ref(), &stored)?;
     let checksum_keys = open_buckets::checksum_keys(&key.keyring);
     // Opened before the first configuration is stored, because the start ends here if there is no such bucket.
-    let storage = open_buckets::blobs(&settings, directory.blobs(), &checksum_keys, &meter).await?;
+    let storage =
+        open_buckets::blobs(&settings, directory.blobs(), directory.disk_tier(), &checksum_keys, &meter).await?;
     let Secured { configuration, token, warnings } =
         secure(&*meta, &stored, &key, &settings, &directory).await.map_err(explained)?;
     let anonymous_pull = anonymous_pull_at(&settings, listeners.pulls_at);

@@ -109,9 +109,13 @@ pub(crate) struct PullOptions {
     #[arg(long = "protected-image", value_name = "IMAGE", value_delimiter = ',', hide_short_help = true)]
     pub(crate) protected_images: Vec<ProtectedImages>,
 
-    /// Memory for blobs that are pulled often [default: 256MiB]
+    /// Memory for blobs that are pulled often [default: a quarter of the machine's memory, or of the container's limit]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
-    pub(crate) blob_memory: SizeText,
+    pub(crate) blob_memory: Option<SizeText>,
+
+    /// With a bucket: space in the data directory for copies of blobs; 0 for none [default: half of the free space]
+    #[arg(long, value_name = "SIZE", hide_short_help = true)]
+    pub(crate) blob_disk: Option<SizeText>,
 
     /// Memory for manifests [default: 64MiB]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
@@ -120,6 +124,10 @@ pub(crate) struct PullOptions {
     /// Number of blobs that are downloaded concurrently before a client requests them; at most 32, 0 for none [default: 4]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) prefetch: usize,
+
+    /// Whether slow downloads continue by several connections [default: true]
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, hide_short_help = true)]
+    pub(crate) parallel_ranges: bool,
 
     /// Maximum number of virtual registries in a group [default: 1000]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
@@ -195,7 +203,9 @@ impl Default for PullOptions {
             min_free_space: SizeText(limits::MIN_FREE_SPACE_DEFAULT),
             storage_budget: None,
             protected_images: Vec::new(),
-            blob_memory: SizeText(limits::BLOB_MEMORY_DEFAULT),
+            blob_memory: None,
+            blob_disk: None,
+            parallel_ranges: true,
             manifest_memory: SizeText(defaults.manifest_memory),
             // docker and containerd download three layers at a time, and prefetches run ahead of them.
             prefetch: 4,

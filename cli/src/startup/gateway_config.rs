@@ -52,6 +52,7 @@ pub(crate) fn config(settings: &Settings, directories: GatewayDirectories) -> Co
             entries_per_group: options.entries_per_group,
             requests_per_client: options.requests_per_client,
             manifest_memory: options.manifest_memory.0,
+            smallest_range: Limits::default().smallest_range.filter(|_| options.parallel_ranges),
         },
         own_secrets: settings.own_secrets().into_iter().cloned().chain(own_secrets::of_environment()).collect(),
         mirror_registry: settings.mirror_registry(),

@@ -6,6 +6,7 @@ pub(crate) mod configure;
 pub(crate) mod first_start;
 pub(crate) mod gateway_config;
 pub(crate) mod listen;
+mod machine_memory;
 pub(crate) mod open_buckets;
 pub(crate) mod probes;
 pub(crate) mod process;

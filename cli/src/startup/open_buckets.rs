@@ -10,9 +10,10 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::cloud::capabilities::CapabilityAnswer;
-use roadstead_storage::config::Backend;
+use roadstead_storage::config::{Backend, DiskConfig};
 use roadstead_storage::open::{Opened, open_for_reading};
 
+use super::machine_memory::default_blob_memory;
 use crate::settings::Settings;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,21 +34,26 @@ pub(crate) fn checksum_keys(keyring: &Keyring) -> ChecksumKeys {
     ChecksumKeys::new(&keys[0], &keys[1..])
 }
 
-/// Opens the blob store: the bucket, or `directory` if none is configured.
+/// Opens the blob store: the bucket with a disk tier in `disk_tier`, or `directory` if none is configured.
 pub(crate) async fn blobs(
     settings: &Settings,
     directory: PathBuf,
+    disk_tier: PathBuf,
     keys: &ChecksumKeys,
     meter: &Meter,
 ) -> Result<Opened, BlobsError> {
     let mut config = roadstead_storage::config::Config {
-        memory_bytes: settings.options.blob_memory.0,
+        memory_bytes: settings.options.blob_memory.map_or_else(default_blob_memory, |size| size.0),
         min_free_bytes: settings.options.min_free_space.0,
         ..roadstead_storage::config::Config::local(directory)
     };
     if let Some(bucket) = &settings.storage.bucket {
         config.backend = Backend::Cloud(Box::new(bucket.clone()));
+        let max_bytes = settings.options.blob_disk.map(|size| size.0);
+        config.disk = (max_bytes != Some(0)).then_some(DiskConfig { path: disk_tier, max_bytes });
     }
+    // A larger machine has a faster network, and reads more at once.
+    config.reader_bytes = config.reader_bytes.max(config.memory_bytes / 8);
     let opened = roadstead_storage::open(&config, keys, meter).await?;
     if settings.storage.redirects.is_some() && signs_no_urls(&opened) {
         return Err(BlobsError::NoSignedUrls);

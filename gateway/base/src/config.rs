@@ -191,6 +191,8 @@ pub struct Limits {
     pub requests_per_client: usize,
     /// Memory for manifests, in bytes. Separate from that for blobs, so that layers never evict manifests.
     pub manifest_memory: u64,
+    /// The smallest of the ranges in which a slow download continues, in bytes. With `None`, a blob is one request.
+    pub smallest_range: Option<u64>,
 }
 
 impl Default for Limits {
@@ -202,6 +204,7 @@ impl Default for Limits {
             entries_per_group: limits::ENTRIES_PER_GROUP,
             requests_per_client: limits::REQUESTS_PER_CLIENT,
             manifest_memory: 64 * 1024 * 1024,
+            smallest_range: Some(1024 * 1024),
         }
     }
 }

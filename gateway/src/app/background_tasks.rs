@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use roadstead_access::authentication::first_signing_key;
+use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_cache::cluster::keep_alive_reports::FleetReporter;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::metadata_cache::MetadataCache;
@@ -36,7 +37,9 @@ pub(super) fn start(
 
     // Stay in step with the metadata.
     spawn(Box::pin(Arc::clone(session).keep_alive(Arc::new(fleet_reporter(services)), stop.clone())));
-    spawn(Box::pin(Arc::clone(snapshots).watch(update_caches(Arc::clone(metadata), lister), stop.clone())));
+    spawn(Box::pin(
+        Arc::clone(snapshots).watch(update_caches(Arc::clone(snapshots), Arc::clone(metadata), lister), stop.clone()),
+    ));
     spawn(Box::pin(Arc::clone(&services.usage).run(stop.clone())));
     spawn(Box::pin(Arc::clone(recorder).run(stop.clone())));
 
@@ -73,12 +76,19 @@ pub(super) fn start(
 }
 
 /// Applies a change of the metadata to the caches in memory. `None` means that changes were missed.
-fn update_caches(metadata: Arc<MetadataCache>, lister: Arc<Lister>) -> impl Fn(Option<Changed>) + Send + Sync {
+fn update_caches(
+    snapshots: Arc<Snapshots>,
+    metadata: Arc<MetadataCache>,
+    lister: Arc<Lister>,
+) -> impl Fn(Option<Changed>) + Send + Sync {
     move |changed| {
         let purged = match changed {
             Some(Changed::Tag(entry, row)) => {
                 lister.tag_changed(&entry, &row);
                 return metadata.tag_changed(entry, *row);
+            }
+            Some(Changed::Evicted(entries)) => {
+                return metadata.forget_evicted(&entries, |id| snapshots.current().upstream(id));
             }
             Some(Changed::Purged(entry)) => Some(entry.upstream),
             _ => None,
@@ -107,6 +117,7 @@ fn fleet_reporter(services: &Services) -> FleetReporter {
         clock: Arc::clone(&services.fetch.clock),
         draining: services.health.draining().clone(),
         objects,
+        disk: services.fetch.store.disk_tier().cloned(),
         identity: dialer.identity().cloned(),
         failures: Arc::clone(&services.failures),
     }

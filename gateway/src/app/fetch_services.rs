@@ -5,7 +5,7 @@ use std::sync::Arc;
 use roadstead_base::config::Timeouts;
 use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_cache::cluster::leases::Session;
-use roadstead_cache::fetch::blobs::{BlobReader, Blobs};
+use roadstead_cache::fetch::blobs::{BlobReader, Blobs, FarRanges};
 use roadstead_cache::fetch::content_access::ContentAccessChecker;
 use roadstead_cache::fetch::coordinator::{Coordinator, Follower, Leader, LeaseAcquirer};
 use roadstead_cache::fetch::join_or_start::RunningDownloads;
@@ -20,6 +20,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_rpc::Dialer;
 use roadstead_storage::blob::BlobStore;
+use roadstead_storage::parallel_ranges::ParallelRanges;
 use roadstead_upstream::UpstreamClient;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -54,21 +55,23 @@ impl FetchServices {
         Resolver::new(Arc::new(manifests), self.metrics.tags.clone(), self.timeouts, self.tasks.clone())
     }
 
-    pub(super) fn blobs(&self, meta: Arc<dyn MetaStore>, space: SpoolSpace) -> Blobs {
+    pub(super) fn blobs(&self, meta: Arc<dyn MetaStore>, space: SpoolSpace, ranges: Option<ParallelRanges>) -> Blobs {
         let Self { client, metadata, objects, .. } = self.clone();
+        let far_ranges = ranges.is_some().then(|| FarRanges::new(Arc::clone(&client), Arc::clone(&metadata)));
         let region = self.session.region().clone();
         let answer_timeout = self.timeouts.answer;
         let access = Arc::new(ContentAccessChecker { client, metadata, meta, region, objects, answer_timeout });
 
         let Self { client, metadata, tasks, .. } = self.clone();
-        let downloads = Arc::new(RunningDownloads::new(self.coordinator(&access), space, client, metadata, tasks));
+        let downloads =
+            Arc::new(RunningDownloads::new(self.coordinator(&access, ranges), space, client, metadata, tasks));
 
         let Self { client, metadata, store, regions, objects, timeouts, .. } = self.clone();
         let reader = BlobReader { store, metadata: Arc::clone(&metadata), objects: Arc::clone(&objects) };
-        Blobs { reader, downloads, access, metadata, client, regions, objects, timeouts }
+        Blobs { reader, far_ranges, downloads, access, metadata, client, regions, objects, timeouts }
     }
 
-    fn coordinator(&self, access: &Arc<ContentAccessChecker>) -> Coordinator {
+    fn coordinator(&self, access: &Arc<ContentAccessChecker>, ranges: Option<ParallelRanges>) -> Coordinator {
         let Self { session, metadata, snapshots, .. } = self.clone();
         let acquirer = LeaseAcquirer { session, metadata, snapshots, access: Arc::clone(access) };
 
@@ -82,6 +85,7 @@ impl FetchServices {
         let (access, metrics) = (Arc::clone(access), self.metrics.downloads.clone());
         let leader = Leader {
             client,
+            ranges,
             regions,
             metadata,
             store,

@@ -37,6 +37,7 @@ use roadstead_records::statistics::{ClientRequestCounter, RecentPulls, Statistic
 use roadstead_records::story::StoryLog;
 use roadstead_storage::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
+use roadstead_storage::parallel_ranges::ParallelRanges;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::refused_password_backoff::RefusedCredentials;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
@@ -99,7 +100,11 @@ impl Services {
         let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
         let Components { meta, nodes, segments, identities, keyring, telemetry, .. } = components;
         let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
-        let blobs = Arc::new(fetch.blobs(Arc::clone(&meta), spool_space(&config)?));
+        let blobs = Arc::new(fetch.blobs(
+            Arc::clone(&meta),
+            spool_space(&config)?,
+            config.limits.smallest_range.map(ParallelRanges::new),
+        ));
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
             resolver: Arc::clone(&resolver),

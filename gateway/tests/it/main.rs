@@ -8,6 +8,7 @@ mod conventions;
 mod downloads;
 mod faults;
 mod management_api;
+mod parallel_ranges;
 mod prefetch;
 mod pulls;
 mod store;

@@ -54,6 +54,8 @@ pub struct UpstreamClient {
     pub(super) tokens: Arc<UpstreamTokens>,
     /// The last challenge of each repository.
     pub(super) challenges: Remembered<ChallengeKey, SentChallenge>,
+    /// Sources that have ignored or refused ranges.
+    pub(super) without_ranges: Remembered<SourceId, ()>,
     pub(super) guard: Arc<CredentialGuard>,
     pub(super) breakers: CircuitBreakers,
     pub(super) metrics: UpstreamMetrics,
@@ -85,9 +87,21 @@ impl UpstreamClient {
             Arc::clone(&buffers),
         );
         let challenges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
+        let without_ranges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         let breakers = CircuitBreakers::new(stagger, metrics.clone());
-        let client =
-            Self { requests, exchange, clock, tokens, challenges, guard, breakers, metrics, buffers, statistics };
+        let client = Self {
+            requests,
+            exchange,
+            clock,
+            tokens,
+            challenges,
+            without_ranges,
+            guard,
+            breakers,
+            metrics,
+            buffers,
+            statistics,
+        };
         (client, refusals)
     }
 
@@ -217,6 +231,13 @@ impl UpstreamClient {
     /// Counts a fault for content that turned out to be damaged after its request had succeeded.
     pub fn count_damage(&self, view: &UpstreamView, requester: &Requester) {
         self.counter(view, requester).add_total(Counts { upstream_faults: 1, ..Counts::default() });
+        // Its ranges may be what is wrong.
+        self.avoid_ranges(view);
+    }
+
+    /// Downloads from this source use one connection for a while.
+    pub(super) fn avoid_ranges(&self, view: &UpstreamView) {
+        self.without_ranges.insert(view.source.clone(), (), Duration::from_secs(10 * 60));
     }
 
     pub fn metrics(&self) -> &UpstreamMetrics {

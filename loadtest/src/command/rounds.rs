@@ -157,7 +157,10 @@ impl Turn<'_> {
         let job = self.job([Load { name, runners, images, verify: warm[0].verify, ..Load::default() }].into_iter(), 0);
         let mut display = LiveDisplay::new(&job, String::new());
         drivers.play(Job { is_warm_up: true, ..job }, self.stop, |samples| display.show(samples)).await?;
-        let Some(reason) = display.total.failures.keys().next() else { return Ok(()) };
+        let Some(reason) = display.total.failures.keys().next() else {
+            self.stop.run_until_cancelled(tokio::time::sleep(warm[0].settle.0)).await;
+            return Ok(());
+        };
         let advice = match self.upstream {
             _ if reason.contains(" 401 ") || reason.contains(" 403 ") => {
                 format!("Put a token that may pull, or USER:PASSWORD, into {}.", token_variable(self.position))

@@ -29,6 +29,8 @@ pub const BUILT_IN: &[(&str, &str)] = built_in!(
     "slow-clients",
     "regions",
     "throughput",
+    "bucket",
+    "first-pull",
     "slow-link",
     "upstream-faults"
 );
@@ -77,6 +79,8 @@ pub struct Load {
     pub zipf: f64,
     /// Whether each image is pulled before the measurement.
     pub warm: bool,
+    /// The wait after that, in which a cache writes the images to its store.
+    pub settle: Span,
     /// The address of the server that the runners try first, counted from 1. By default they are spread.
     pub address: Option<usize>,
     /// Bytes per second of each runner.
@@ -107,6 +111,7 @@ impl Default for Load {
             images: Vec::new(),
             zipf: 0.0,
             warm: true,
+            settle: Span::default(),
             address: None,
             bandwidth: None,
             latency: Span::default(),

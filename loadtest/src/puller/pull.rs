@@ -23,7 +23,7 @@ impl Session {
     /// When any part of it is missing, incomplete or wrong.
     pub async fn pull(&mut self, names: &[ImageName]) -> Result<(), PullError> {
         match self.options.client {
-            ClientKind::Docker | ClientKind::Containerd => self.pull_image(names).await,
+            ClientKind::Docker | ClientKind::Containerd | ClientKind::Ranges => self.pull_image(names).await,
             ClientKind::Manifests => {
                 let manifest = self.manifest(names, names[0].reference(), None).await?;
                 if self.options.verify {

@@ -33,6 +33,8 @@ pub enum ClientKind {
     Docker,
     /// Whole images, over connections that last for one pull.
     Containerd,
+    /// The same, with each large layer in eight ranges at once.
+    Ranges,
     /// Only the manifest by tag, over one connection.
     Manifests,
     /// One layer at a time, over one connection.
@@ -41,7 +43,7 @@ pub enum ClientKind {
 
 impl ClientKind {
     pub fn pulls_images(self) -> bool {
-        matches!(self, Self::Docker | Self::Containerd)
+        matches!(self, Self::Docker | Self::Containerd | Self::Ranges)
     }
 }
 

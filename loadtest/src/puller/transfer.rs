@@ -3,11 +3,12 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::{Client, Response, StatusCode};
 use ring::digest::{Context, SHA256, SHA512};
 
 use super::name::ImageName;
-use super::session::{Session, accept, reason};
+use super::session::{ClientKind, Session, accept, reason};
 use super::{Kind, PullError};
 
 /// How many consecutive attempts without a new byte are made.
@@ -18,6 +19,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The limit of the distribution specification.
 const MANIFEST_BYTES_MAX: u64 = 4 << 20;
+
+const PARALLEL_RANGES: usize = 8;
+/// Each is kept in memory until those before it have arrived.
+const RANGE_BYTES: u64 = 8_000_000;
 
 pub(super) struct Transfer<'a> {
     pub(super) session: &'a Session,
@@ -46,6 +51,12 @@ impl Transfer<'_> {
             Some(_) => return Err(PullError::UnknownDigest(self.reference.to_owned())),
         };
         let mut received = PartialObject { offset: 0, hash, content: Vec::new() };
+        if let Some(size) =
+            self.size.filter(|size| *size > RANGE_BYTES && self.session.options.client == ClientKind::Ranges)
+        {
+            self.in_ranges(size, &mut received).await?;
+            return self.verify(received);
+        }
         let mut attempts = 0;
         loop {
             let before = received.offset;
@@ -62,6 +73,28 @@ impl Transfer<'_> {
             tokio::time::sleep(RETRY_DELAY * attempts).await;
             self.session.options.tally.lock().retries += 1;
         }
+    }
+
+    /// Requests all of a blob in ranges side by side, without a second attempt.
+    async fn in_ranges(&self, size: u64, received: &mut PartialObject) -> Result<(), PullError> {
+        let kind = self.kind;
+        let read = |first: u64| async move {
+            let range = format!("bytes={first}-{}", size.min(first + RANGE_BYTES) - 1);
+            let request =
+                |client: &Client, name: &ImageName| client.get(name.blob(self.reference)).header("range", &range);
+            let response = self.session.send(kind, self.names, request).await?;
+            if response.content_length() != Some(RANGE_BYTES.min(size - first)) {
+                return Err(PullError::WrongRange { kind });
+            }
+            response.bytes().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })
+        };
+        let mut ranges = stream::iter((0..size).step_by(RANGE_BYTES as usize)).map(read).buffered(PARALLEL_RANGES);
+        while let Some(bytes) = ranges.try_next().await? {
+            received.hash.iter_mut().for_each(|hash| hash.update(&bytes));
+            received.offset += bytes.len() as u64;
+            self.session.received(bytes.len()).await;
+        }
+        Ok(())
     }
 
     /// Requests the missing part.

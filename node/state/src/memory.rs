@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -66,7 +67,8 @@ pub struct InMemoryMeta {
     reports: Mutex<BTreeMap<SessionId, (Monotonic, Report)>>,
     /// Notified after every command.
     applied: Notify,
-    outage: std::sync::atomic::AtomicBool,
+    outage: AtomicBool,
+    reads_for_pulls: AtomicU64,
 }
 
 impl InMemoryMeta {
@@ -77,13 +79,19 @@ impl InMemoryMeta {
             feed: ChangeFeed::new(1024, Revision(0)),
             reports: Mutex::default(),
             applied: Notify::new(),
-            outage: std::sync::atomic::AtomicBool::new(false),
+            outage: AtomicBool::new(false),
+            reads_for_pulls: AtomicU64::new(0),
         }
+    }
+
+    /// How often a tag or content was looked up.
+    pub fn reads_for_pulls(&self) -> u64 {
+        self.reads_for_pulls.load(Ordering::SeqCst)
     }
 
     /// While `out` is set, every call fails with [`MetaError::Unavailable`].
     pub fn set_outage(&self, out: bool) {
-        self.outage.store(out, std::sync::atomic::Ordering::SeqCst);
+        self.outage.store(out, Ordering::SeqCst);
     }
 
     /// Ends the sessions of a gateway, as if its keep-alives had stopped.
@@ -100,7 +108,7 @@ impl InMemoryMeta {
         &self,
         operation: impl FnOnce(&mut (MemoryRows, Revision)) -> Result<T, RowsError>,
     ) -> Result<T, MetaError> {
-        if self.outage.load(std::sync::atomic::Ordering::SeqCst) {
+        if self.outage.load(Ordering::SeqCst) {
             return Err(MetaError::Unavailable("simulated outage".to_owned()));
         }
         let mut state = self.state.lock().expect("no test panics while it holds the lock on `state`");
@@ -111,6 +119,9 @@ impl InMemoryMeta {
 #[async_trait]
 impl MetaStore for InMemoryMeta {
     async fn read(&self, query: Query, _: Consistency) -> Result<QueryResponse, MetaError> {
+        if matches!(query, Query::Tag(_) | Query::TagEntry { .. } | Query::Content(_)) {
+            self.reads_for_pulls.fetch_add(1, Ordering::SeqCst);
+        }
         self.with(|(rows, revision)| query::run(rows, &query, *revision))
     }
 

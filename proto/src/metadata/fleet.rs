@@ -47,6 +47,10 @@ pub struct Report {
     pub read_objects: Vec<ObjectKey>,
     /// When its certificate for the cluster expires. `None` without TLS.
     pub certificate_expires_at: Option<Timestamp>,
+    /// What its disk tier takes.
+    pub disk_bytes: u64,
+    /// What that may take. `None` without a disk tier.
+    pub disk_limit_bytes: Option<u64>,
     /// Content that a manifest names, and that its upstream has just been found not to have.
     pub deleted_content: Vec<EntryRef>,
     /// What the clock of its machine shows.

@@ -114,6 +114,8 @@ pub enum Changed {
     Configuration,
     /// An entry was purged: gateways remove it from their metadata cache.
     Purged(EntryRef),
+    /// Entries were evicted whose objects stay: gateways remove only these.
+    Evicted(Vec<EntryRef>),
     /// A tag is new, has moved, or has disappeared or returned at its upstream: gateways no longer use the previous row.
     Tag(EntryRef, Box<TagEntry>),
 }

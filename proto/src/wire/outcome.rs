@@ -222,6 +222,9 @@ impl Record for WatchEvent {
                 kind: Some(match &change.kind {
                     Changed::Configuration => pb::change::Kind::Configuration(pb::ConfigurationChanged {}),
                     Changed::Purged(entry) => pb::change::Kind::Purged(entry_to(entry)),
+                    Changed::Evicted(entries) => pb::change::Kind::Evicted(pb::EntriesEvicted {
+                        entries: entries.iter().map(entry_to).collect(),
+                    }),
                     Changed::Tag(entry, row) => pb::change::Kind::Tag(pb::TagChanged {
                         entry: Some(entry_to(entry)),
                         row: Some(row.to_message()),
@@ -241,6 +244,9 @@ impl Record for WatchEvent {
                 kind: match required(change.kind, "Change", "kind")? {
                     pb::change::Kind::Configuration(pb::ConfigurationChanged {}) => Changed::Configuration,
                     pb::change::Kind::Purged(entry) => Changed::Purged(entry_from(Some(entry))?),
+                    pb::change::Kind::Evicted(pb::EntriesEvicted { entries }) => {
+                        Changed::Evicted(entries.into_iter().map(Some).map(entry_from).collect::<Result<_, _>>()?)
+                    }
                     pb::change::Kind::Tag(pb::TagChanged { entry, row }) => {
                         let row = TagEntry::from_message(required(row, "TagChanged", "row")?)?;
                         Changed::Tag(entry_from(entry)?, Box::new(row))

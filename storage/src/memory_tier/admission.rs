@@ -9,17 +9,8 @@ use std::sync::{Arc, Weak};
 use roadstead_proto::limits::CHUNK_BYTES;
 
 use super::loader::{LoadedObject, Loader};
-use crate::memory_caches::Chunk;
-use crate::read_budget::ReadBudgetShare;
-
-/// Permission to load a whole chunk.
-#[derive(Debug)]
-pub(super) enum LoadPermit {
-    /// The memory tier has space for it.
-    Memory,
-    /// The reader may hold it.
-    Reader(ReadBudgetShare),
-}
+use crate::memory_use::caches::Chunk;
+use crate::memory_use::read_budget::ReadBudgetShare;
 
 /// Where the reader's current chunk is held. The reader itself keeps a chunk only if the budget allows it.
 #[derive(Debug)]
@@ -31,16 +22,6 @@ pub(super) enum ChunkState {
     Held(Arc<Chunk>, #[expect(dead_code, reason = "its drop returns the bytes to the budget")] ReadBudgetShare),
 }
 
-/// Whether a whole chunk may be loaded now. Either the memory tier or the reader must be able to hold it, or it would be read again
-/// for each of its blocks.
-pub(super) fn admit(loader: &Loader) -> Option<LoadPermit> {
-    if loader.memory.has_space() {
-        Some(LoadPermit::Memory)
-    } else {
-        loader.reader_chunks.try_take(CHUNK_BYTES).map(LoadPermit::Reader)
-    }
-}
-
 /// Decides what holds a loaded chunk: the memory tier if it admitted the chunk, otherwise the reader if the budget
 /// allows it.
 pub(super) fn choose_holder(
@@ -48,17 +29,13 @@ pub(super) fn choose_holder(
     blob: LoadedObject,
     index: u64,
     chunk: &Arc<Chunk>,
-    permit: LoadPermit,
+    held: Option<ReadBudgetShare>,
 ) -> ChunkState {
     if loader.memory.contains(&blob.chunk_key(index)) {
         return ChunkState::Memory(Arc::downgrade(chunk));
     }
-    let hold = match permit {
-        LoadPermit::Reader(share) => Some(share),
-        // Other chunks have taken the space since.
-        LoadPermit::Memory => loader.reader_chunks.try_take(CHUNK_BYTES),
-    };
-    match hold {
+    // If the memory tier had space before the load, other chunks have taken it since.
+    match held.or_else(|| loader.reader_chunks.try_take(CHUNK_BYTES)) {
         Some(share) => ChunkState::Held(Arc::clone(chunk), share),
         None => ChunkState::None,
     }

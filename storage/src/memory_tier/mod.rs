@@ -13,17 +13,18 @@
 //!
 //! # Memory limits
 //!
-//! All memory of a read comes from one of four budgets. No read waits for a budget while it holds another one across a
+//! All memory of a read comes from one of five budgets. No read waits for a budget while it holds another one across a
 //! returned item. So a reader with a stalled client can slow others down, but never block them:
 //!
 //! | budget | used for | held | if it is used up |
 //! |---|---|---|---|
 //! | memory (`memory_bytes`) | chunks that moka keeps | until evicted | see `reader_chunks` |
 //! | `loads` | a chunk or block that is being read | during the read, which no client can delay | wait, in order of arrival |
+//! | `read_ahead` | a chunk that is loaded before it is needed | until the reader reaches it, at most two seconds; then as `reader_chunks`, if that is used up | fewer are loaded at once |
 //! | `reader_chunks` | a chunk that the memory tier did not admit | until the reader has passed it | blocks instead of chunks |
 //! | `unsent_blocks` | a block that was returned to a consumer | until its last byte is dropped | copies of 32 KiB instead of blocks |
 //!
-//! `loads`, `reader_chunks` and `unsent_blocks` share `reader_bytes`. The sum of all four is the configured limit, whatever the number
+//! The last four share `reader_bytes`. The sum of all five is the configured limit, whatever the number
 //! of readers. Beyond it, each reader has at most the small copies that its consumer keeps.
 //!
 //! Blocks have their own allocations because a consumer that is blocked on its socket keeps the returned bytes in

@@ -1,40 +1,34 @@
-//! One range read: chunk after chunk, with at most one chunk of read-ahead.
+//! One range read: chunk after chunk, with those that are not in memory loaded ahead, side by side.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_proto::limits::CHUNK_BYTES;
 use roadstead_proto::trace;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
-use super::admission::{ChunkState, admit, choose_holder};
+use super::admission::{ChunkState, choose_holder};
 use super::loader::{LoadedObject, Loader};
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
-use crate::memory_caches::Chunk;
+use crate::memory_use::caches::Chunk;
+use crate::memory_use::read_budget::ReadBudgetShare;
 use crate::metrics::Lookup;
-use crate::read_budget::ReadBudgetShare;
+use crate::parallel_ranges::read_ahead::{ReadAhead, speed};
 
 /// Size of the copies that are returned if the budget for blocks is used up. Small enough that a thousand stalled
 /// readers use little memory, and large enough that a block is not read and verified too often.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
 
-/// A chunk that is loaded before it is needed.
-#[derive(Debug)]
-struct ReadAhead {
-    index: u64,
-    task: JoinHandle<Result<ChunkState, StorageError>>,
-}
+/// How long a chunk that was read ahead waits for its reader. A client that stalls must not keep the memory from others.
+const READ_AHEAD_KEPT_FOR: Duration = Duration::from_secs(2);
 
-impl Drop for ReadAhead {
-    /// The reader was dropped, or continues at another chunk. Other readers that wait for this chunk load it
-    /// themselves.
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
+/// A chunk that was read ahead, until its reader takes it.
+type WaitingChunk = Mutex<Option<(Arc<Chunk>, ReadBudgetShare)>>;
 
 /// A read of one range of an object.
 #[derive(Debug)]
@@ -46,15 +40,18 @@ pub(super) struct RangeReader {
     /// Index of the chunk that `chunk` refers to.
     index: u64,
     chunk: ChunkState,
-    ahead: Option<ReadAhead>,
+    /// Created by the first chunk that is not in memory.
+    ahead: Option<ReadAhead<Result<Weak<WaitingChunk>, StorageError>>>,
     /// Index of the chunk that is read by blocks. Its access was already counted by the memory tier.
     by_block: Option<u64>,
+    /// When the last load ended that was not a read-ahead.
+    loaded_at: Option<Instant>,
 }
 
 impl RangeReader {
     pub(super) fn new(loader: Arc<Loader>, blob: LoadedObject, range: Range<u64>) -> Self {
         let Range { start: at, end } = range;
-        Self { loader, blob, at, end, index: 0, chunk: ChunkState::None, ahead: None, by_block: None }
+        Self { loader, blob, at, end, index: 0, chunk: ChunkState::None, ahead: None, by_block: None, loaded_at: None }
     }
 
     /// Returns the next bytes, or `None` at the end of the range.
@@ -111,15 +108,12 @@ impl RangeReader {
     async fn find_or_load(&mut self, index: u64) -> Result<Option<Arc<Chunk>>, StorageError> {
         self.index = index;
         self.chunk = ChunkState::None;
-        if let Some(ahead) = self.ahead.take_if(|ahead| ahead.index == index) {
-            self.chunk = finish_read_ahead(ahead).await?;
-        }
         let key = self.blob.chunk_key(index);
-        if let Some(chunk) = self.current_chunk(index) {
-            // The chunk was loaded ahead. This counts the access for admission.
+        if let Some((chunk, share)) = self.take_read_ahead(index).await? {
+            // This counts the access for admission.
             self.loader.memory.get(&key).await;
-            self.read_ahead(index);
-            return Ok(Some(chunk));
+            let share = self.loader.reader_chunks.try_take(CHUNK_BYTES).unwrap_or(share);
+            return Ok(Some(self.enter(chunk, Some(share))));
         }
         // Counts one access per reader and chunk. Otherwise a single slow reader would make its blob look popular.
         let counts_access = self.by_block != Some(index) || self.loader.memory.contains(&key);
@@ -129,31 +123,69 @@ impl RangeReader {
             self.read_ahead(index);
             return Ok(Some(chunk));
         }
-        let Some(permit) = admit(&self.loader) else {
+        // The memory tier, the reader or the disk tier must be able to hold the chunk, or it would be read again for each block.
+        let has_space = self.loader.memory.has_space();
+        let held = if has_space { None } else { self.loader.reader_chunks.try_take(CHUNK_BYTES) };
+        let is_for_disk = || {
+            self.by_block != Some(index)
+                && self.loader.disk.as_ref().is_some_and(|disk| !disk.serves(&key) && disk.would_keep(&key.object))
+        };
+        if !has_space && held.is_none() && !is_for_disk() {
             self.by_block = Some(index);
             return Ok(None);
-        };
-        let chunk = run(|begun| self.loader.clone().load_chunk(self.blob, index, begun)).await?;
-        self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, permit);
-        self.read_ahead(index);
-        Ok(Some(chunk))
+        }
+        let began = Instant::now();
+        let (chunk, held) = run(|begun| self.loader.clone().load_chunk(self.blob, index, held, begun)).await?;
+        // A window of one takes no samples. It opens again once the reader spends most of its time waiting.
+        let keeps_up = self.loaded_at.replace(Instant::now()).is_some_and(|last| began - last < began.elapsed());
+        self.ahead.take_if(|ahead| keeps_up && ahead.window() == 1);
+        self.ahead.get_or_insert_with(|| ReadAhead::new(speed(chunk.len() as u64, began)));
+        Ok(Some(self.enter(chunk, held)))
     }
 
-    /// Starts to load the chunk after `index`, if this read needs it and it can be held.
-    fn read_ahead(&mut self, index: u64) {
-        let next = index + 1;
-        let is_needed = next * CHUNK_BYTES < self.end && self.ahead.as_ref().is_none_or(|ahead| ahead.index != next);
-        if !is_needed || self.loader.memory.contains(&self.blob.chunk_key(next)) {
-            return;
+    /// Makes a loaded chunk the current one.
+    fn enter(&mut self, chunk: Arc<Chunk>, held: Option<ReadBudgetShare>) -> Arc<Chunk> {
+        self.chunk = choose_holder(&self.loader, self.blob, self.index, &chunk, held);
+        if matches!(self.chunk, ChunkState::None) {
+            self.by_block = Some(self.index);
         }
-        let Some(permit) = admit(&self.loader) else { return };
-        let loader = Arc::clone(&self.loader);
+        self.read_ahead(self.index);
+        chunk
+    }
+
+    /// Waits for a chunk that is read ahead. `None` if it is not, or has waited for too long.
+    async fn take_read_ahead(&mut self, index: u64) -> Result<Option<(Arc<Chunk>, ReadBudgetShare)>, StorageError> {
+        let Some(ahead) = self.ahead.as_mut().filter(|ahead| ahead.first() == Some(self.blob.chunk(index))) else {
+            return Ok(None);
+        };
+        let waiting = ahead.next_item().await.transpose()?;
+        let taken = waiting.and_then(|waiting| waiting.upgrade()?.lock().ok()?.take());
+        ahead.pop();
+        Ok(taken)
+    }
+
+    /// Starts to load the chunks after `index` that this read needs, as far as the window and the memory allow.
+    fn read_ahead(&mut self, index: u64) {
+        let Some(ahead) = &mut self.ahead else { return };
         let blob = self.blob;
-        let task = tokio::spawn(async move {
-            let chunk = Arc::clone(&loader).load_chunk(blob, next, Arc::default()).await?;
-            Ok(choose_holder(&loader, blob, next, &chunk, permit))
-        });
-        self.ahead = Some(ReadAhead { index: next, task });
+        let first = ahead.end().map_or(index + 1, |end| end.div_ceil(CHUNK_BYTES));
+        for next in first..self.end.div_ceil(CHUNK_BYTES).min(index + ahead.window() as u64) {
+            if self.loader.memory.contains(&blob.chunk_key(next)) {
+                continue;
+            }
+            let Some(share) = self.loader.read_ahead.try_take(CHUNK_BYTES) else { return };
+            let loader = Arc::clone(&self.loader);
+            ahead.push(blob.chunk(next), Vec::new(), |read, reader| {
+                Box::pin(async move {
+                    let began = Instant::now();
+                    let loaded = loader.load_ahead(blob, next, &read).await;
+                    read.end(CHUNK_BYTES, began);
+                    let waiting = loaded.map(|chunk| Arc::new(Mutex::new(Some((chunk, share)))));
+                    drop(reader.send(waiting.as_ref().map(Arc::downgrade).map_err(Clone::clone)));
+                    tokio::time::sleep(READ_AHEAD_KEPT_FOR).await;
+                })
+            });
+        }
     }
 
     /// Returns the requested part of `block`: without a copy if the budget allows it, otherwise as a small copy that
@@ -182,10 +214,6 @@ impl AsRef<[u8]> for HeldBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
-}
-
-async fn finish_read_ahead(mut ahead: ReadAhead) -> Result<ChunkState, StorageError> {
-    (&mut ahead.task).await.unwrap_or_else(|_| Err(StorageError::unavailable(Operation::Get, TaskAborted)))
 }
 
 /// Runs a load in a separate task. If the reader is dropped, a load that has begun continues, because other readers may wait

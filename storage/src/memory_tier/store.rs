@@ -9,15 +9,17 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use opentelemetry::metrics::Meter;
 use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::limits::CHUNK_BYTES;
 use roadstead_proto::time::Timestamp;
 
 use super::loader::{LoadedObject, Loader};
 use super::range_reader::RangeReader;
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl, check_range};
+use crate::disk_tier::DiskTier;
 use crate::error::StorageError;
-use crate::memory_caches::ChunkMemory;
+use crate::memory_use::caches::{ChunkKey, ChunkMemory};
+use crate::memory_use::read_budget::ReadBudget;
 use crate::metrics::MemoryMetrics;
-use crate::read_budget::ReadBudget;
 use crate::temp_file::TempFile;
 
 /// Caches chunks of a slow tier in memory.
@@ -40,23 +42,26 @@ pub struct Memory {
 }
 
 impl TieredStore {
-    /// Adds a memory tier to `slow`.
-    pub fn new(slow: Arc<dyn BlobStore>, memory: Memory, meter: &Meter) -> Self {
-        // A quarter allows eight concurrent loads by default. The rest is split between chunks that readers hold and
-        // blocks that consumers hold.
-        let loads = memory.reader_bytes / 4;
-        let reader_chunks = (memory.reader_bytes - loads) / 2;
-        let unsent_blocks = memory.reader_bytes - loads - reader_chunks;
-        let [loads, reader_chunks, unsent_blocks] = [loads, reader_chunks, unsent_blocks].map(ReadBudget::new);
-        let chunks = ChunkMemory::new(memory.memory_bytes);
-        let metrics = MemoryMetrics::new(meter, &chunks, [&loads, &reader_chunks, &unsent_blocks]);
-        Self { loader: Arc::new(Loader { slow, memory: chunks, loads, reader_chunks, unsent_blocks, metrics }) }
+    /// Adds a memory tier to `slow`, with `disk` between them.
+    pub fn new(slow: Arc<dyn BlobStore>, disk: Option<Arc<DiskTier>>, memory: Memory, meter: &Meter) -> Self {
+        // By default, eight loads that readers wait for, and sixteen chunks that are read ahead.
+        let [loads, read_ahead, reader_chunks, unsent_blocks] =
+            [6, 3, 4, 4].map(|part| ReadBudget::new(memory.reader_bytes / part));
+        let memory = ChunkMemory::new(memory.memory_bytes);
+        let metrics = MemoryMetrics::new(meter, &memory, [&loads, &read_ahead, &reader_chunks, &unsent_blocks]);
+        Self {
+            loader: Arc::new(Loader { slow, disk, memory, loads, read_ahead, reader_chunks, unsent_blocks, metrics }),
+        }
     }
 
     /// Current memory use of reads in bytes: cached, loading, held by readers, and held by consumers.
     pub fn bytes_in_memory(&self) -> u64 {
         let loader = &self.loader;
-        loader.memory.used() + loader.loads.used() + loader.reader_chunks.used() + loader.unsent_blocks.used()
+        loader.memory.used()
+            + loader.loads.used()
+            + loader.read_ahead.used()
+            + loader.reader_chunks.used()
+            + loader.unsent_blocks.used()
     }
 }
 
@@ -72,6 +77,10 @@ impl BlobStore for TieredStore {
         if range.is_empty() {
             return self.loader.slow.get(key, size, range).await;
         }
+        // The further ranges of a pull are no further use.
+        if let Some(disk) = self.disk_tier().filter(|_| range.start == 0) {
+            disk.note_use(key);
+        }
         let mut reader = RangeReader::new(Arc::clone(&self.loader), LoadedObject { key: *key, size }, range);
         let first = reader.next().await?;
         let rest = futures::stream::try_unfold(reader, |mut reader| async move {
@@ -82,6 +91,15 @@ impl BlobStore for TieredStore {
 
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.loader.slow.get_uncached(key, size, range).await
+    }
+
+    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
+        self.loader.disk.as_ref()
+    }
+
+    fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {
+        let chunk = ChunkKey { object: *key, index: at / CHUNK_BYTES };
+        self.disk_tier().is_some_and(|disk| !self.loader.memory.contains(&chunk) && disk.serves(&chunk))
     }
 
     async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
@@ -104,6 +122,9 @@ impl BlobStore for TieredStore {
             Err(error) => return Err(error),
         };
         self.loader.slow.delete(key).await?;
+        if let Some(disk) = self.disk_tier() {
+            disk.remove(*key);
+        }
         match size {
             Some(size) => self.loader.memory.remove(key, size).await,
             None => self.loader.memory.remove_all_of(key).await,

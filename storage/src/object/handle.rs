@@ -10,7 +10,6 @@ use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_proto::cache::entry::ObjectKey;
 use tokio::sync::Semaphore;
 
-use super::buffer_pool::Pool;
 use super::format_marker::check_present;
 use super::local::LocalDirectory;
 use super::one_writer_per_key::Writers;
@@ -18,7 +17,8 @@ use super::options::Options;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError};
 use crate::key;
-use crate::memory_caches::ChecksumMemory;
+use crate::memory_use::buffer_pool::Pool;
+use crate::memory_use::caches::ChecksumMemory;
 use crate::object::error::{from_file_error, translate, without_object};
 
 pub(super) struct Inner {

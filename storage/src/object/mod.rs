@@ -4,7 +4,6 @@
 //! log are stored beside the objects, as [`Segments`].
 
 mod audit_log_segments;
-mod buffer_pool;
 mod cloud_error;
 mod error;
 mod format_marker;

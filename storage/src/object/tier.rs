@@ -25,7 +25,7 @@ use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError, TaskAborted};
 use crate::free_space::FreeSpaceFloor;
 use crate::key;
-use crate::memory_caches::ChecksumMemory;
+use crate::memory_use::caches::ChecksumMemory;
 use crate::object::error::without_object;
 use crate::temp_file::TempFile;
 
@@ -99,6 +99,10 @@ impl ObjectTier {
     pub fn for_reading(store: Arc<dyn ObjectStore>, keys: &ChecksumKeys, options: Options) -> Self {
         let inner = Inner::new(store, None, None, None, keys.clone(), options);
         Self { inner: Arc::new(Inner { is_read_only: true, ..inner }) }
+    }
+
+    pub(crate) fn checksum_keys(&self) -> &ChecksumKeys {
+        &self.inner.checksum_keys
     }
 
     /// The cache of checksums.

@@ -17,10 +17,10 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Verifier;
 use roadstead_proto::offload::offload;
 
-use super::buffer_pool::Pool;
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::key;
+use crate::memory_use::buffer_pool::Pool;
 use crate::object::error::translate;
 use crate::object::handle::Inner;
 

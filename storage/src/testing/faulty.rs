@@ -127,7 +127,7 @@ impl FaultyStore {
         let options = Options::local(config.upload_bytes, config.checksum_bytes());
         let uploads = self.uploads.is_some().then(|| Arc::clone(self) as _);
         let objects = ObjectTier::open(Arc::clone(self) as _, uploads, &checksum_keys(), options).await;
-        crate::open::stack(objects.unwrap(), config, meter)
+        crate::open::stack(objects.unwrap(), config, meter).await
     }
 
     fn uploads(&self) -> &Uploads {

@@ -133,7 +133,7 @@ async fn a_failed_load_is_reported_to_all_waiting_readers_and_not_cached() {
     assert!(sample.read(&*world.store).await.unwrap() == sample.bytes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_loads_each_chunk_of_its_range_once() {
     let world = World::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(5 * CHUNK, 1).await;
@@ -153,7 +153,7 @@ async fn a_read_loads_each_chunk_of_its_range_once() {
 
 #[tokio::test]
 async fn a_read_from_memory_copies_nothing() {
-    let world = World::with(64 * MIB, 64 * MIB).await;
+    let world = World::with(64 * MIB, 128 * MIB).await;
     for len in [100, CHUNK, 3 * CHUNK] {
         let sample = world.stored(len, len).await;
         sample.read(&*world.store).await.unwrap();
@@ -174,21 +174,34 @@ async fn a_read_from_memory_copies_nothing() {
     }
 }
 
-#[tokio::test]
-async fn exactly_one_chunk_is_read_ahead() {
+#[tokio::test(start_paused = true)]
+async fn the_chunks_after_the_first_are_read_side_by_side() {
     let world = World::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(5 * CHUNK, 1).await;
     let gate = world.hold_reads(&sample, When::After(1));
     let mut stream = world.store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
-    soon(gate.arrival()).await;
-    // The whole first chunk is delivered while the second one is held.
+    for _ in 0..4 {
+        soon(gate.arrival()).await;
+    }
+    // The whole first chunk is delivered while the others are held.
     for _ in 0..16 {
         stream.try_next().await.unwrap().unwrap();
     }
-    assert_eq!((world.reads(&sample), gate.arrived()), (2, 0));
+    assert_eq!((world.reads(&sample), gate.arrived()), (5, 0));
     gate.open();
     assert_eq!(stream.try_fold(0, |sum, item| async move { Ok(sum + item.len()) }).await.unwrap() as u64, 4 * CHUNK);
     assert_eq!(world.reads(&sample), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_stalls_loses_what_was_read_ahead() {
+    let world = World::with(0, 64 * MIB).await;
+    let sample = world.stored(3 * CHUNK, 1).await;
+    let stream = world.store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
+    assert!(world.store.bytes_in_memory() >= 3 * CHUNK);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(world.store.bytes_in_memory() < 2 * CHUNK);
+    assert!(collect(stream).await.unwrap() == sample.bytes);
 }
 
 #[tokio::test]
@@ -215,7 +228,7 @@ async fn a_range_within_one_chunk_reads_nothing_ahead() {
     assert_eq!(world.reads(&sample), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sequential_read_without_a_memory_tier_reads_each_chunk_once() {
     let world = World::with(0, 64 * MIB).await;
     let sample = world.stored(4 * CHUNK + 1, 1).await;
@@ -229,7 +242,7 @@ async fn a_sequential_read_without_a_memory_tier_reads_each_chunk_once() {
 /// A reader whose chunks are not cached reads only what it returns, not sixteen times as much.
 #[tokio::test]
 async fn a_read_without_memory_for_a_chunk_reads_blocks() {
-    // Six MiB for held chunks and as much for returned items: while one chunk is held, the next reader cannot hold
+    // Four MiB for held chunks and as much for returned items: while one chunk is held, the next reader cannot hold
     // another.
     let world = World::with(0, 16 * MIB).await;
     let first = world.stored(3 * CHUNK, 1).await;

@@ -39,7 +39,8 @@ async fn a_large_blob_is_downloaded_once_although_its_connection_is_reset_ten_ti
         upstream_with(Config { faults: faults.collect(), ..Config::default() }, &[400_000_000 * scale]).await;
     let blob = &image.layers()[0];
     let sandbox = Sandbox::new();
-    let roadstead = sandbox.serve(&format!("--data-dir {DATA} --upstream hub={}", upstream.url()));
+    let roadstead =
+        sandbox.serve(&format!("--data-dir {DATA} --parallel-ranges false --upstream hub={}", upstream.url()));
 
     pull_blob(&sandbox, blob);
     let counters = upstream.counters();
@@ -152,8 +153,10 @@ async fn store_and_memory_do_not_grow_while_images_replace_each_other() {
         names += &format!(" http://{PREFIX}/turnover/{number}:1");
     }
     let sandbox = Sandbox::new();
-    let roadstead =
-        sandbox.serve(&format!("--data-dir {DATA} --storage-budget {BUDGET} --upstream hub={}", upstream.url()));
+    let roadstead = sandbox.serve(&format!(
+        "--data-dir {DATA} --blob-memory 256MiB --storage-budget {BUDGET} --upstream hub={}",
+        upstream.url()
+    ));
     let load =
         sandbox.start("load", &format!("roadstead-loadtest run --runners 12 --time {}s {names}", time.as_secs()));
 

@@ -7,7 +7,7 @@ use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
 use roadstead_testkit::{Process, Roadstead, Sandbox, cargo, eventually, files, http_client, repository, run};
 use serde_json::json;
 
-use crate::support::{ADMIN_TOKEN_FILE, GATEWAY, REGISTRY_URL, pull_blob, upstream_with};
+use crate::support::{ADMIN_TOKEN_FILE, GATEWAY, PREFIX, REGISTRY_URL, pull_blob, until_idle, upstream_with};
 
 const S3: &str = "127.0.0.1:9000";
 const MOTO: &str = "127.0.0.1:9001";
@@ -69,7 +69,7 @@ impl World {
 
     fn serve(&self, settings: &str) -> Roadstead {
         self.sandbox.write("serve.toml", settings);
-        self.sandbox.serve(&format!("--config serve.toml --upstream hub={}", self.upstream.url()))
+        self.sandbox.serve(&format!("--config serve.toml --blob-disk 0 --upstream hub={}", self.upstream.url()))
     }
 
     fn largest(&self) -> &Blob {
@@ -251,4 +251,42 @@ async fn emulated_google_cloud_storage_keeps_blobs_over_a_restart_and_serves_sig
     assert_eq!(get(world.largest()).await.status(), 307);
     world.pull();
     roadstead.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn over_minio_skopeo_gets_the_right_bytes_whatever_happens_to_the_disk_tier() {
+    let World { upstream, sandbox, .. } = World::new().await;
+    sandbox.run("mkdir -p minio/test");
+    let keys = format!("MINIO_ROOT_USER={ACCESS_KEY} MINIO_ROOT_PASSWORD={SECRET_KEY}");
+    let _minio = sandbox.start("minio", &format!("env {keys} $TOOLS/minio/bin/minio server --address {S3} minio"));
+    sandbox.until(&format!("curl -fsS http://{S3}/minio/health/cluster"));
+    sandbox.add_disk("data/cache", 200);
+    sandbox.write("serve.toml", S3_SETTINGS);
+    let options = "--config serve.toml --data-dir data --blob-memory 0 --min-free-space 1MiB";
+    let roadstead = sandbox.serve(&format!("{options} --upstream hub={}", upstream.url()));
+    let pull =
+        || sandbox.run(&format!("skopeo copy --src-tls-verify=false docker://{PREFIX}/library/demo:1 dir:pulled"));
+    pull();
+    until_idle(&roadstead).await;
+    upstream.stop().await;
+    pull();
+
+    let load =
+        sandbox.start("load", &format!("roadstead-loadtest run --runners 2 --time 20s http://{PREFIX}/library/demo:1"));
+    for harm in [
+        "for file in data/cache/*; do dd if=/dev/urandom of=$file bs=50 seek=1 count=1 conv=notrunc; done",
+        "truncate --size 1000 data/cache/*",
+        "rm -f data/cache/*; ! dd if=/dev/zero bs=1M of=data/cache/filler",
+        "rm -f data/cache/*",
+    ] {
+        sandbox.run(harm);
+        pull();
+    }
+    assert_eq!(load.ended().code, Some(0), "every pull has the right content");
+    for event in ["hit", "damaged"] {
+        sandbox.run(&format!(
+            "curl -fsS {}/metrics | grep 'disk_events_total.event=.{event}.. [1-9]'",
+            roadstead.admin_url
+        ));
+    }
 }

@@ -127,7 +127,10 @@ impl<C: Cluster> Session<'_, C> {
             ended: self.world.now(),
             question,
             status,
-            cache_status: header(headers, "cache-status").trim_start_matches("roadstead; ").to_owned(),
+            // All tiers make the same promises.
+            cache_status: header(headers, "cache-status")
+                .trim_start_matches("roadstead; ")
+                .replace("; detail=disk", ""),
             age: header(headers, "age").parse().ok(),
             retry_after: header(headers, "retry-after").parse().ok(),
             is_partial: header(headers, "cache-control").contains("no-store"),

@@ -71,7 +71,11 @@ impl Registry {
             cdn_host: Some(format!("127.0.2.{}", number + 1)),
             cdn_listen: SocketAddr::from(([0; 4], port)),
             redirect: product.redirects.then(Redirect::default),
-            bandwidth: Bandwidth::total(product.bandwidth),
+            // The slowest ones limit each connection, so that downloads continue in ranges.
+            bandwidth: Bandwidth {
+                total: Some(product.bandwidth),
+                per_connection: (product.bandwidth < 12 << 20).then_some(product.bandwidth / 16),
+            },
             quirks: product.quirk.map(quirk).into_iter().collect(),
             ..Config::default()
         };
@@ -313,7 +317,9 @@ impl Registry {
         let from: u64 =
             range.strip_prefix("bytes=").and_then(|range| range.split('-').next()?.parse().ok()).unwrap_or(0);
         let first = if response.status() == 206 { from } else { 0 };
-        reply.bytes = if is_blob { from..size } else { 0..0 };
+        // A range with an end takes over from a response that the gateway closes, and whose bytes are already noted.
+        let takes_over = range.ends_with(char::is_numeric);
+        reply.bytes = if is_blob && !takes_over { from..size } else { 0..0 };
         let is_suitable = |(fault, _): &mut (BodyFault, u64)| match fault {
             BodyFault::CutManifest | BodyFault::CorruptManifest => !is_blob,
             _ => is_blob && size > 1000,
@@ -339,7 +345,9 @@ impl Registry {
         reply.response = self.server.exchange(head, &effects);
         match fault {
             // A client must not notice these.
-            BodyFault::Cut | BodyFault::CutAndExpire | BodyFault::Hang => reply.bytes.end = first + after,
+            BodyFault::Cut | BodyFault::CutAndExpire | BodyFault::Hang => {
+                reply.bytes.end = reply.bytes.end.min(first + after)
+            }
             _ if is_blob => reply.meanings.push(Meaning::Fault(Fault::Damage)),
             _ => reply.meanings = vec![Meaning::Fault(Fault::Damage)],
         }

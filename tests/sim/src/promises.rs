@@ -107,7 +107,7 @@ impl Cluster for Gateways {
         // Only for its deliberate errors: the model has a history of its own.
         let recorder = history::History::default().of(&name);
         let meta = Recording::new(Arc::clone(&self.meta), recorder, Counter::default(), self.sabotage);
-        let components = components(&self.bucket, Arc::new(meta), exchange, clock, dialer).await;
+        let components = components(&name, &self.bucket, Arc::new(meta), exchange, clock, dialer).await;
         let components = components.ok_or_else(|| io::Error::other("cannot open the bucket"))?;
         let gateway = Gateway::start(config, components).await.map_err(io::Error::other)?;
         let [public, admin, peers] =

@@ -33,7 +33,7 @@ pub(crate) struct UpstreamBehaviour {
 
 impl Default for UpstreamBehaviour {
     fn default() -> Self {
-        Self { chunk_delay_ms: 10, interrupted_percent: 0, error_percent: 0, corrupt_percent: 0 }
+        Self { chunk_delay_ms: 50, interrupted_percent: 0, error_percent: 0, corrupt_percent: 0 }
     }
 }
 

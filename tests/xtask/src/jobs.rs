@@ -64,8 +64,8 @@ pub const JOBS: &[Job] = &[
     ]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
     job("clients", Gate, "real clients, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
-        "not test(/^(cluster::trials|load_|monitoring|provider|unusual_|year)|emulated|storage_suite|podman_gets|buildah|replace_each_other|real_processes_keep/) \
-         or test(/trials::(herd|handover|quorum|leader)::|leader_is_partitioned/)"
+        "not test(/^(cluster::trials|load_|monitoring|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|replace_each_other|real_processes_keep/) \
+         or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
 
     job("cluster", Guards(&["node/", "proto/rpc/", "gateway/base/src/metadata/", "gateway/cache/src/", "tests/e2e/src/cluster/", "tests/sim/"]),
@@ -85,7 +85,7 @@ pub const JOBS: &[Job] = &[
     job("engines", Guards(&["gateway/src/pull/", "docs/users/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
     job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
-        "the storage suite over S3, and emulators of the clouds", &[".ci/tools e2e emulators", BUILD, e2e!("test(/emulated|storage_suite/)")]),
+        "the storage suite over S3, and emulators of the clouds", &[".ci/tools e2e emulators", BUILD, e2e!("test(/emulated|minio|storage_suite/)")]),
     job("certificates", Guards(&["Cargo.lock", "proto/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
         "registries with unusual certificates and responses", &[TOOLS, BUILD, e2e!("test(/^unusual_registries::/)")]),
     job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
@@ -153,7 +153,7 @@ pub const JOBS: &[Job] = &[
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
-    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|replace_each_other/)")]),
+    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|minio|replace_each_other/)")]),
     job("bench", Task, "a benchmark by name: scale, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
     job("compare", Task, "Roadstead against other caches; the arguments are those of loadtest/compare", &["loadtest/compare \"$@\""]),
     job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),

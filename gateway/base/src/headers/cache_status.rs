@@ -6,6 +6,8 @@ use std::time::Duration;
 pub enum CacheStatus {
     /// From the cache, without a request to the upstream.
     Hit,
+    /// The same, and the first bytes are from the disk tier.
+    Disk,
     /// From the cache, past the upstream's own validity and without a request, because its rate budget is nearly used
     /// up.
     Stretched,
@@ -35,6 +37,7 @@ impl CacheStatus {
     pub fn render(self) -> String {
         match self {
             Self::Hit => Self::HIT.to_owned(),
+            Self::Disk => "roadstead; hit; detail=disk".to_owned(),
             Self::Stretched => "roadstead; hit; detail=rate_budget".to_owned(),
             Self::Copied => "roadstead; hit; detail=region".to_owned(),
             Self::KnownDigest => "roadstead; fwd=uri-miss; fwd-status=200; detail=known_digest".to_owned(),
@@ -52,7 +55,7 @@ impl CacheStatus {
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         let rank = |status: Self| match status {
-            Self::Hit => 0,
+            Self::Hit | Self::Disk => 0,
             Self::Stretched => 1,
             Self::Revalidated => 2,
             Self::KnownDigest => 3,
@@ -68,7 +71,7 @@ impl CacheStatus {
     /// The value for metrics and logs.
     pub const fn label(self) -> &'static str {
         match self {
-            Self::Hit => "hit",
+            Self::Hit | Self::Disk => "hit",
             Self::Stretched => "stretched",
             Self::Revalidated | Self::KnownDigest => "revalidated",
             Self::Stale { .. } => "stale",

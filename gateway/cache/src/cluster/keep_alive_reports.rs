@@ -17,6 +17,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::fleet::{Fleet, Report};
 use roadstead_proto::time::Monotonic;
 use roadstead_rpc::Identity;
+use roadstead_storage::disk_tier::DiskTier;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +44,7 @@ pub struct FleetReporter {
     pub draining: CancellationToken,
     /// The stored objects that this gateway reads.
     pub objects: Arc<StoredObjects>,
+    pub disk: Option<Arc<DiskTier>>,
     /// The certificates of this gateway for the cluster.
     pub identity: Option<Identity>,
     pub failures: Arc<ClusterFailures>,
@@ -54,7 +56,10 @@ impl FleetReporter {
         let at = self.clock.monotonic();
         let load = &self.load;
         let (released, read_objects) = self.objects.released();
+        let (disk_bytes, disk_limit_bytes) = self.disk.as_ref().map(|disk| disk.usage()).unzip();
         let mut report = Report {
+            disk_bytes: disk_bytes.unwrap_or_default(),
+            disk_limit_bytes,
             draining: self.draining.is_cancelled(),
             downloads: load.downloads(),
             requests: load.requests(),

@@ -15,6 +15,7 @@ use bytes::{Buf as _, Bytes};
 use futures::StreamExt as _;
 use futures::stream::unfold;
 use roadstead_access::authorization::OngoingPermit;
+use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -24,7 +25,7 @@ use roadstead_proto::trace;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure};
+use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
 use super::blobs::Blobs;
 use super::error::FetchError;
 use super::in_flight::error::DownloadError;
@@ -55,14 +56,31 @@ impl ClientBody {
     pub async fn open(
         blobs: &Arc<Blobs>,
         permit: &OngoingPermit,
-        source: BlobSource,
+        mut source: BlobSource,
         ranges: Vec<Range<u64>>,
     ) -> Result<(BlobSource, BlobBytes), FetchError> {
+        let mut permit = permit.clone();
+        match (&source.origin, &ranges[..]) {
+            (ByteOrigin::Stored(location, _), [first, ..])
+                if source.status == CacheStatus::Hit
+                    && blobs.reader.store.reads_from_disk(&location.key, first.start) =>
+            {
+                source.status = CacheStatus::Disk;
+            }
+            (ByteOrigin::Download(download, ..), [range]) => {
+                if let Some(far_ranges) = &blobs.far_ranges
+                    && let Some(permit) = permit.current()
+                    && let Some(bytes) = Box::pin(far_ranges.read(permit, &source, download, range)).await
+                {
+                    return Ok((source, futures::stream::iter([Ok(bytes)]).boxed()));
+                }
+            }
+            _ => {}
+        }
         let digest = source.digest();
         let upstream = source.upstream;
         let ranges = VecDeque::from(ranges);
         let blobs = Arc::clone(blobs);
-        let permit = permit.clone();
         let releasable = Arc::new(ReleasableSource::new());
         let mut body = Self { blobs, permit, digest, ranges, source: releasable, upstream, unreadable: Vec::new() };
         let source = body.continue_from(Some(source), None).await?;

@@ -70,6 +70,10 @@ impl Drop for DownloadGuard {
         if self.download.has_no_bytes() && !self.download.is_refused() {
             self.downloads.metadata.failures.download_failed(self.download.target().entry());
         }
+        if let Some(cause) = self.download.damage() {
+            let target = self.download.target();
+            self.downloads.metadata.failures.download_damaged(&target.view, target.entry(), cause);
+        }
         self.downloads.remove(&self.download);
         // Takes effect only if the task ended without a result: a final state stays.
         self.download.abandon();
@@ -215,6 +219,10 @@ impl RunningDownloads {
                 return Ok(JoinedDownload { download: Arc::clone(download), reader, is_first: false });
             }
             if !has_copy && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.requester) {
+                return Err(upstream_fault(view, fault));
+            }
+            if !has_copy && let Some(fault) = self.metadata.failures.repeated_damage(view, &target.entry()) {
+                trace::step(|| fault.step(&view.upstream.settings.name));
                 return Err(upstream_fault(view, fault));
             }
             // A running download holds the lease. It has dropped its beginning, or this repository may not read it.

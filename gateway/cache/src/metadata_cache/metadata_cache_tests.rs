@@ -4,7 +4,8 @@ use roadstead_base::metadata::snapshot::UpstreamCredentials;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
-use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::epoch::{FencingToken, Revision};
+use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::InMemoryMeta;
 use roadstead_upstream::error::UpstreamMiss;
@@ -77,4 +78,46 @@ fn rows_that_were_requested_before_a_purge_are_not_kept() {
     cache.forget();
     requested.set_entry(entry);
     assert!(tag().entry().is_none());
+}
+
+#[test]
+fn an_eviction_drops_only_its_own_rows_also_if_they_arrive_late() {
+    let cache = metadata_cache();
+    let view = Arc::new(view());
+    let digest = Digest::sha256(b"x");
+    let repositories: [RepositoryName; 2] = ["evicted", "kept"].map(|name| name.parse().unwrap());
+    let access = ContentAccess {
+        size: 1,
+        media_type: MediaType::octet_stream(),
+        kind: ContentKind::Blob,
+        sha1: None,
+        created_at: NOW,
+        create_revision: Revision(1),
+        upstream_epoch: view.upstream.epoch,
+    };
+    let insert = |generation| {
+        for repository in &repositories {
+            cache.insert_if_current(
+                generation,
+                &view,
+                repository,
+                &digest,
+                AccessibleContent { access: access.clone(), location: None },
+            );
+        }
+    };
+    let cached = || repositories.each_ref().map(|repository| cache.cached(&view, repository, &digest).is_some());
+    let before = cache.generation();
+    insert(before);
+    let entry = EntryRef {
+        upstream: view.upstream.id,
+        repository: repositories[0].clone(),
+        reference: Reference::Digest(digest),
+    };
+    cache.forget_evicted(&[entry], |_| Some(Arc::clone(&view)));
+    assert_eq!(cached(), [false, true]);
+    insert(before);
+    assert_eq!(cached(), [false, true]);
+    insert(cache.generation());
+    assert_eq!(cached(), [true, true]);
 }

@@ -20,7 +20,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
@@ -37,8 +37,8 @@ use roadstead_base::metadata::snapshot::{RegistryView, UpstreamView};
 /// Rows of metadata in memory (tags, content access): some 300 bytes each.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
 
-/// Counts the purges that this gateway has received. A row that was requested in an earlier generation may have been
-/// purged meanwhile, and is not kept.
+/// Counts the purges and evictions that this gateway has received. A row that was requested in an earlier generation is not kept
+/// if one of them may have removed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CacheGeneration(u64);
 
@@ -55,6 +55,10 @@ pub struct MetadataCache {
     /// Repositories with at least one known manifest. A tag that is new here may name one of them.
     repositories: Cache<(UpstreamId, Epoch, RepositoryName), ()>,
     generation: AtomicU64,
+    /// The generation that the last purge began.
+    purged_in: AtomicU64,
+    /// The same for the eviction of each entry.
+    evicted_in: Cache<ContentKey, u64>,
     /// Objects that are missing, damaged or about to be deleted. Their recorded locations are ignored until other objects
     /// replace them.
     unreadable: Cache<ObjectKey, ()>,
@@ -83,12 +87,19 @@ impl MetadataCache {
             clock,
             repositories,
             generation,
+            purged_in: AtomicU64::new(0),
+            evicted_in: Cache::new(limits::TOKENS_IN_MEMORY),
             unreadable,
         }
     }
 
     pub fn generation(&self) -> CacheGeneration {
         CacheGeneration(self.generation.load(Ordering::SeqCst))
+    }
+
+    /// The generation that the last purge began. Requests share a lookup while it stays the same.
+    pub fn last_purge(&self) -> CacheGeneration {
+        CacheGeneration(self.purged_in.load(Ordering::SeqCst))
     }
 
     /// Content that is known without a read of the metadata.
@@ -135,7 +146,7 @@ impl MetadataCache {
         self.content.insert(content_key(view, repository, digest), content);
     }
 
-    /// Keeps a row that was requested in `generation`, unless there was a purge since.
+    /// Keeps a row that was requested in `generation`, unless it may have been removed since.
     pub fn insert_if_current(
         &self,
         generation: CacheGeneration,
@@ -146,8 +157,9 @@ impl MetadataCache {
     ) {
         self.insert(view, repository, digest, content);
         // Checked after the insertion, so that a concurrent purge is not missed.
-        if generation != self.generation() {
-            self.content.remove(&content_key(view, repository, digest));
+        let key = content_key(view, repository, digest);
+        if generation.0 < self.purged_in.load(Ordering::SeqCst).max(self.evicted_in.get(&key).unwrap_or_default()) {
+            self.content.remove(&key);
         }
     }
 
@@ -377,9 +389,21 @@ impl MetadataCache {
         self.meta.fetched_from(view.upstream.id, repository, Consistency::Local).await
     }
 
-    /// Drops all rows after a purge or missed changes. Purges and evictions are rare, and a dropped row costs one read.
+    /// Drops the rows of evicted entries, and no others: a store at its budget evicts all day.
+    pub fn forget_evicted(&self, entries: &[EntryRef], view_of: impl Fn(UpstreamId) -> Option<Arc<UpstreamView>>) {
+        let generation = self.generation.fetch_add(1, Ordering::SeqCst) + 1;
+        for EntryRef { upstream, repository, reference } in entries {
+            let (Some(view), Reference::Digest(digest)) = (view_of(*upstream), reference) else { continue };
+            let key = content_key(&view, repository, digest);
+            self.evicted_in.insert(key.clone(), generation);
+            self.content.remove(&key);
+            self.descriptors.remove(&key);
+        }
+    }
+
+    /// Drops all rows after a purge or missed changes. These are rare, and a dropped row costs one read.
     pub fn forget(&self) {
-        self.generation.fetch_add(1, Ordering::SeqCst);
+        self.purged_in.fetch_max(self.generation.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
         self.content.clear();
         self.descriptors.clear();
         self.tags.clear();

@@ -20,6 +20,10 @@ use roadstead_upstream::error::{UpstreamFault, UpstreamMiss};
 /// How long other upstreams are asked first for a blob whose download has failed: longer than clients retry.
 const FAILED_DOWNLOAD_TTL: Duration = Duration::from_secs(10 * 60);
 
+/// How long a blob is not downloaded after it has arrived damaged for the first time, the second time, and so on. Once may be an accident
+/// on the way.
+const DAMAGE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(5), Duration::from_secs(30)];
+
 /// How long a deleted image is reported: longer than a change of the raft leader takes.
 const DELETION_REPORTED_FOR: Duration = Duration::from_secs(5);
 /// Most repositories with deleted images in one report.
@@ -58,6 +62,8 @@ pub struct RecentFailures {
     /// Whether there are any. Nearly always false, so that warm pulls need no lookup.
     has_deleted_images: AtomicBool,
     downloads: Remembered<EntryRef, Monotonic>,
+    /// Blobs that have arrived damaged. With the index of their pause, its beginning, and the cause.
+    damaged: Remembered<(EntryRef, Epoch), (usize, Monotonic, String)>,
     silent_objects: Remembered<ObjectKey, ()>,
     clock: Arc<dyn Clock>,
 }
@@ -75,6 +81,7 @@ impl RecentFailures {
             reported: Mutex::default(),
             has_deleted_images: AtomicBool::new(false),
             silent_objects: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            damaged: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             downloads: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             clock,
         }
@@ -89,6 +96,19 @@ impl RecentFailures {
     /// Remembers that the download of a blob has failed.
     pub fn download_failed(&self, blob: EntryRef) {
         self.downloads.insert(blob, self.clock.monotonic(), FAILED_DOWNLOAD_TTL);
+    }
+
+    /// Remembers that a blob has arrived damaged.
+    pub fn download_damaged(&self, view: &UpstreamView, blob: EntryRef, cause: String) {
+        let key = (blob, view.upstream.epoch);
+        let pause = self.damaged.get(&key).map_or(0, |(before, ..)| (before + 1).min(DAMAGE_PAUSES.len() - 1));
+        self.damaged.insert(key, (pause, self.clock.monotonic(), cause), FAILED_DOWNLOAD_TTL);
+    }
+
+    /// The fault to answer with, without a download, if a blob has just arrived damaged again.
+    pub fn repeated_damage(&self, view: &UpstreamView, blob: &EntryRef) -> Option<UpstreamFault> {
+        let (pause, at, cause) = self.damaged.get(&(blob.clone(), view.upstream.epoch))?;
+        (self.clock.monotonic().since(at) < DAMAGE_PAUSES[pause]).then_some(UpstreamFault::Damaged(cause))
     }
 
     /// Notes that a read of an object has failed after this time. The store may answer all other requests, so that its circuit breaker

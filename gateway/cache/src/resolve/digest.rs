@@ -52,7 +52,7 @@ impl DigestResolver {
                 return Ok(resolved);
             }
         }
-        let key = LookupKey::new(permit, Reference::Digest(*digest), self.metadata.generation());
+        let key = LookupKey::new(permit, Reference::Digest(*digest), self.metadata.last_purge());
         let digests = Arc::clone(self);
         let requester = permit.requester();
         let permit = permit.clone();

@@ -116,7 +116,7 @@ impl RefreshAhead {
             Ok(CacheStatus::Stale { reason: "not-found", .. })
             | Err(FetchError::NotFound | FetchError::Withdrawn { .. }) => "gone",
             Ok(CacheStatus::Stale { .. }) | Err(_) => "failed",
-            Ok(CacheStatus::Hit | CacheStatus::Stretched | CacheStatus::Copied | CacheStatus::Collapsed) => "elsewhere",
+            Ok(_) => "elsewhere",
         };
         debug!(repository = %permit.repository(), %tag, outcome, "tag refreshed ahead");
         self.metrics.refreshed(outcome);

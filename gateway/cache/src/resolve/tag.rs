@@ -100,7 +100,7 @@ impl TagResolver {
     }
 
     pub(super) async fn resolve(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
-        let key = LookupKey::new(permit, Reference::Tag(tag.clone()), self.copies.metadata.generation());
+        let key = LookupKey::new(permit, Reference::Tag(tag.clone()), self.copies.metadata.last_purge());
         let copies = Arc::clone(&self.copies);
         let reader = permit.clone();
         let name = tag.clone();

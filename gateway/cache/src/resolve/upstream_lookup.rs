@@ -40,7 +40,7 @@ impl UpstreamLookups {
         state: &Arc<TagState>,
         newer_than: Option<Timestamp>,
     ) -> ResolveResult {
-        let key = LookupKey::new(permit, Reference::Tag(state.tag.clone()), self.copies.metadata.generation());
+        let key = LookupKey::new(permit, Reference::Tag(state.tag.clone()), self.copies.metadata.last_purge());
         let copies = Arc::clone(&self.copies);
         let timeout = self.timeout;
         let requester = permit.requester();

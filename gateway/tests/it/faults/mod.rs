@@ -41,7 +41,9 @@ const HEAD: &str = "# Faults\n\n\
     content completely: without the upstream if the content was stored, otherwise by a new download. After a \
     drain no task and no temporary file may be left, and a restarted gateway has to serve the content too. \
     Unless stated otherwise, the layer has 9,000,000 bytes and the store is a directory. \"cut\" means that \
-    the connection is aborted, so that the client detects an incomplete body.\n";
+    the connection is aborted, so that the client detects an incomplete body.\n\n\
+    Upstream faults of such a layer are tested a second time, with a bucket, a disk tier, and an upstream so slow that \
+    the download continues by several connections. Only the number of requests may differ.\n";
 
 fn page() -> String {
     let mut page = HEAD.to_owned();

@@ -7,6 +7,7 @@ use roadstead_base::config::Timeouts;
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{self, Fault, Kind};
+use roadstead_storage::testing::faulty::FaultyStore;
 
 use crate::support::world::{StoreKind, World, blob, eventually, manifest, pause_time, read};
 
@@ -92,7 +93,7 @@ pub(crate) fn case(fault: &'static str) -> Case {
         credentials: None,
         timeout: TimeoutKind::Default,
         pull: Pull::Layer,
-        layer: 9_000_000,
+        layer: LAYER_BYTES,
         client: ClientResult::Complete,
         stored: Stored::Yes,
         requests: vec![(Kind::BlobGet, 1)],
@@ -100,6 +101,7 @@ pub(crate) fn case(fault: &'static str) -> Case {
     }
 }
 
+const LAYER_BYTES: u64 = 9_000_000;
 const SHORT_TIMEOUT: Duration = Duration::from_millis(2500);
 
 impl Case {
@@ -191,7 +193,28 @@ impl Case {
         DocumentedFault { test, fault, client, stored: stored.to_owned(), requests: requests.join(", ") }
     }
 
-    pub(crate) async fn play(self) {
+    pub(crate) async fn play(mut self) {
+        if self.timeout == TimeoutKind::Short {
+            pause_time();
+        }
+        self.play_once(None).await;
+        if matches!(self.pull, Pull::Layer | Pull::LayerOfManifest) && self.layer == LAYER_BYTES {
+            println!("again, with several connections");
+            if self.timeout != TimeoutKind::Short {
+                pause_time();
+            }
+            self.upstream.bandwidth.per_connection = Some(LAYER_BYTES);
+            if matches!(self.store_kind, StoreKind::Directory) && self.room {
+                self.store_kind = StoreKind::BucketAndDisk(FaultyStore::in_memory());
+            } else if matches!(self.store_kind, StoreKind::BucketAndDisk(_)) {
+                // Its fault has been removed.
+                return;
+            }
+            self.play_once(Some(LAYER_BYTES / 12)).await;
+        }
+    }
+
+    async fn play_once(&self, smallest_range: Option<u64>) {
         let image = Image::builder(1).layers(&[self.layer]).build();
         let layer = image.layers()[0].digest().to_owned();
         let mut world = World::with(vec![self.upstream.clone()], |settings| {
@@ -199,6 +222,7 @@ impl Case {
         })
         .await;
         world.upstream().push("a/b", "x", &image);
+        world.limits.smallest_range = smallest_range;
         world = self.shape(world).await;
         if self.pull == Pull::LayerOfManifest {
             assert_eq!(world.get(&manifest("a/b", "x")).await.digest(), image.digest());
@@ -215,7 +239,9 @@ impl Case {
         self.check_client(&world, &path, &digest).await;
 
         wait_until_idle(&world).await;
-        self.check_upstream(&world, &layer);
+        if smallest_range.is_none() {
+            self.check_upstream(&world, &layer);
+        }
         assert_eq!(world.is_recorded(&digest).await, self.stored == Stored::Yes, "{}: stored", self.fault);
 
         // The fault has ended. If the object was stored, it is served without the upstream; otherwise the same gateway
@@ -249,7 +275,6 @@ impl Case {
         let world = match self.timeout {
             TimeoutKind::Default => world.with_timeouts(timeouts, Duration::from_secs(20)).await,
             TimeoutKind::Short => {
-                pause_time();
                 let little = Timeouts {
                     answer: SHORT_TIMEOUT,
                     headers: SHORT_TIMEOUT / 2,

@@ -18,7 +18,7 @@ fn bucket(fault: &'static str, op: Op, when: When, kind: FaultKind) -> Case {
     let store = FaultyStore::in_memory();
     // The first object is the marker of the store itself.
     store.fail_at(op, "sha256", when, kind);
-    case(fault).with_store(StoreKind::Bucket(store)).not_stored()
+    case(fault).with_store(StoreKind::BucketAndDisk(store)).not_stored()
 }
 
 lines! {

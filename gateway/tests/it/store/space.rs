@@ -19,7 +19,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::sample::Sample;
 
-use crate::support::world::{StoreKind, World, blob, eventually, manifest};
+use crate::support::world::{StoreKind, World, blob, eventually, manifest, pause_time};
 
 const PURGE: Command = Command::PurgeUpstream(UpstreamId(1));
 
@@ -210,6 +210,36 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
     world.restart().await;
     let live_bytes = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_bytes;
     eventually("they are evicted", async || live_bytes().await < 3_600_000).await;
+}
+
+#[tokio::test]
+async fn warm_pulls_read_no_metadata_while_other_images_are_evicted() {
+    pause_time();
+    let mut world = World::start().await;
+    let base = Image::builder(1).layers(&[1000]).build();
+    let images: Vec<_> = (2..7).map(|seed| Image::builder(seed).base(&base).layers(&[1000]).build()).collect();
+    for (number, image) in [&base].into_iter().chain(&images).enumerate() {
+        world.upstream().push(&format!("r{number}"), "x", image);
+        world.pull_from(&format!("r{number}"), "x", image).await;
+    }
+    world.restart().await;
+    world.pull_from("r0", "x", &base).await;
+    let reads = world.meta.reads_for_pulls();
+    for image in &images {
+        let stored = world.stored().len();
+        let eviction = EvictObjects {
+            region: RegionId::default_region(),
+            live_bytes: 0,
+            protected: Vec::new(),
+            selected: vec![image.digest().parse().unwrap()],
+            forget_protected: false,
+            divided_bytes: 0,
+        };
+        world.meta.propose(Command::EvictObjects(eviction)).await.unwrap();
+        eventually("the image is deleted", async || world.stored().len() < stored).await;
+        assert!(!world.pull_from("r0", "x", &base).await);
+    }
+    assert_eq!(world.meta.reads_for_pulls(), reads);
 }
 
 #[tokio::test]

@@ -27,6 +27,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::InMemoryMeta;
 use roadstead_storage::blob::BlobStore;
+use roadstead_storage::config::DiskConfig;
 use roadstead_storage::object::Segments;
 use roadstead_storage::testing::failing_writes::{FailingWrites, WriteFailure};
 use roadstead_storage::testing::faulty::FaultyStore;
@@ -97,6 +98,8 @@ pub(crate) enum StoreKind {
     FailingWrites(WriteFailure),
     /// An object store with injected faults.
     Bucket(Arc<FaultyStore>),
+    /// The same with a disk tier in the folder `cache`.
+    BucketAndDisk(Arc<FaultyStore>),
 }
 
 struct Running {
@@ -160,7 +163,8 @@ impl World {
             segments: None,
             min_free_bytes: 0,
             storage: SpaceSettings::default(),
-            limits: Limits { manifest_memory: 1 << 20, ..Limits::default() },
+            // A busy machine looks like a slow upstream, and most tests count requests.
+            limits: Limits { manifest_memory: 1 << 20, smallest_range: None, ..Limits::default() },
             client: client(),
             running: None,
         }
@@ -235,7 +239,7 @@ impl World {
         self.min_free_bytes = 0;
         match &self.store_kind {
             StoreKind::FailingWrites(_) => self.store_kind = StoreKind::FailingWrites(WriteFailure::Nowhere),
-            StoreKind::Bucket(bucket) => bucket.heal(),
+            StoreKind::Bucket(bucket) | StoreKind::BucketAndDisk(bucket) => bucket.heal(),
             StoreKind::Directory | StoreKind::Signing => {}
         }
         self.start_gateway().await;
@@ -295,6 +299,10 @@ impl World {
             StoreKind::Directory => directory().await,
             StoreKind::Signing => SigningStore::new(directory().await),
             StoreKind::FailingWrites(failure) => FailingWrites::new(directory().await, *failure),
+            StoreKind::BucketAndDisk(bucket) => {
+                storage.disk = Some(DiskConfig { path: self.folder.path().join("cache"), max_bytes: None });
+                bucket.stack(&storage, &telemetry.meter()).await
+            }
             StoreKind::Bucket(bucket) => bucket.stack(&storage, &telemetry.meter()).await,
         });
         let (config, components) = self.parts("test", telemetry);

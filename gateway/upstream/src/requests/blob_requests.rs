@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::header::{ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderValue, Method, StatusCode};
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
 use roadstead_base::metadata::snapshot::UpstreamView;
@@ -19,7 +19,7 @@ use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::RepositoryName;
 
 use super::headers::{content_length, header};
-use super::send::{Purpose, UpstreamRequest};
+use super::send::{FinalHop, Purpose, UpstreamRequest};
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::requests::deadline::Deadline;
@@ -39,6 +39,8 @@ pub struct BlobBody {
     pub body: BoxStream<'static, Result<Bytes, ExchangeError>>,
     /// Whether the upstream sends the bytes. Otherwise they are copied from another region.
     pub is_from_upstream: bool,
+    /// Where further ranges can be requested. `None` if the server says that it has none.
+    pub ranges_at: Option<Box<FinalHop>>,
 }
 
 /// Fetches a blob from `offset` on.
@@ -66,6 +68,9 @@ pub async fn get(
         return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
     }
     let length = content_length(&response.headers);
+    let ignores_ranges =
+        header(&response.headers, &ACCEPT_RANGES) == Some("none") || (offset > 0 && response.status == StatusCode::OK);
+    let ranges_at = request.final_hop.take().filter(|_| !ignores_ranges).map(Box::new);
     match response.status {
         StatusCode::OK => {
             let body = if length.is_some_and(|length| length <= POSSIBLE_MANIFEST_MAX_BYTES) {
@@ -76,7 +81,7 @@ pub async fn get(
             } else {
                 response.body
             };
-            Ok(UpstreamAnswer::Here(BlobBody { offset: 0, size: length, body, is_from_upstream: true }))
+            Ok(UpstreamAnswer::Here(BlobBody { offset: 0, size: length, body, is_from_upstream: true, ranges_at }))
         }
         StatusCode::PARTIAL_CONTENT if offset > 0 => {
             let range = header(&response.headers, &CONTENT_RANGE).and_then(parse_content_range);
@@ -86,7 +91,7 @@ pub async fn get(
                 return Err(UpstreamFault::BadAnswer(format!("status 206 from byte {first}, expected byte {offset}")));
             }
             let size = size.or(length.and_then(|length| offset.checked_add(length)));
-            Ok(UpstreamAnswer::Here(BlobBody { offset, size, body: response.body, is_from_upstream: true }))
+            Ok(UpstreamAnswer::Here(BlobBody { offset, size, body: response.body, is_from_upstream: true, ranges_at }))
         }
         // The blob ends at `offset`: an earlier body without a length broke off after its last byte.
         StatusCode::RANGE_NOT_SATISFIABLE
@@ -97,6 +102,7 @@ pub async fn get(
                 size: Some(offset),
                 body: futures::stream::empty().boxed(),
                 is_from_upstream: true,
+                ranges_at,
             }))
         }
         status => Err(UpstreamFault::Status { status, retry_after: None }),
@@ -169,7 +175,7 @@ async fn without_manifest(
 }
 
 /// `bytes <first>-<last>/<size or *>`.
-fn parse_content_range(text: &str) -> Option<(u64, Option<u64>)> {
+pub(super) fn parse_content_range(text: &str) -> Option<(u64, Option<u64>)> {
     let (range, size) = text.strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;
     let first = number(first)?;

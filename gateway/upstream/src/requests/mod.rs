@@ -1,5 +1,6 @@
 //! The requests that are sent to an upstream, and what their responses mean.
 
+pub mod blob_ranges;
 pub mod blob_requests;
 pub(crate) mod classify_response;
 pub(crate) mod concurrency_limits;

@@ -1,7 +1,7 @@
 //! One request for content: authenticates by challenge, follows redirects and reads the response.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::StreamExt as _;
 use http::header::{ACCEPT_ENCODING, RANGE};
@@ -39,6 +39,12 @@ pub(super) enum Purpose {
     Probe,
 }
 
+/// Where a request ended after its redirects, with the credentials that belong to that origin.
+pub struct FinalHop {
+    pub(super) chain: RedirectChain,
+    pub(super) authorization: Option<Authorization>,
+}
+
 pub(super) struct UpstreamRequest<'a> {
     /// Label in metrics.
     kind: &'static str,
@@ -51,6 +57,8 @@ pub(super) struct UpstreamRequest<'a> {
     pub(super) query: Option<String>,
     pub(crate) headers: HeaderMap,
     deadline: &'a Deadline,
+    /// Set once the content is found.
+    pub(super) final_hop: OnceLock<FinalHop>,
 }
 
 impl<'a> UpstreamRequest<'a> {
@@ -62,7 +70,17 @@ impl<'a> UpstreamRequest<'a> {
     ) -> Self {
         // Digests cover the bytes as they are stored.
         let headers = HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("identity"))]);
-        Self { kind, purpose: Purpose::Pull, method: Method::GET, repository, path, query: None, headers, deadline }
+        Self {
+            kind,
+            purpose: Purpose::Pull,
+            method: Method::GET,
+            repository,
+            path,
+            query: None,
+            headers,
+            deadline,
+            final_hop: OnceLock::new(),
+        }
     }
 
     fn is_blob(&self) -> bool {
@@ -83,7 +101,7 @@ impl<'a> UpstreamRequest<'a> {
     }
 
     /// Sends the request and counts its outcome.
-    pub(crate) async fn send(self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+    pub(crate) async fn send(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
         let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
         let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
         let is_resume = self.kind == "blob_get" && self.headers.contains_key(RANGE);
@@ -160,6 +178,7 @@ impl<'a> UpstreamRequest<'a> {
                 next.accepted(&response)?;
                 // Signed URLs do not accept HEAD.
                 if !is_redirect(status) || self.is_head_probe() {
+                    self.final_hop.get_or_init(|| FinalHop { chain: next.chain, authorization: next.authorization });
                     return Ok(UpstreamAnswer::Here(response));
                 }
                 next.redirected(&response)?;

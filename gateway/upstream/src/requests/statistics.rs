@@ -64,13 +64,19 @@ impl RequestCounter {
             self.add_total(download);
             self.add(Series::Accounts, account_name(&self.client), download);
         }
-        if matches!(kind, "manifest_get" | "blob_get") {
-            let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
+        match kind {
             // Tags are checked however few bytes are downloaded, so their latency would distort the speed.
-            let download_micros = if kind == "blob_get" { micros(waited) } else { 0 };
-            let counts = Counts { download_micros, ..Counts::default() };
-            response.body = CountedBody { body, counter: self, counts, waiting_since: None }.boxed();
+            "manifest_get" | "blob_range" => self.count_body(response, Duration::ZERO),
+            "blob_get" => self.count_body(response, waited),
+            _ => {}
         }
+    }
+
+    /// Counts a body while it is read. `waited` is added to its time.
+    pub(super) fn count_body(self, response: &mut HttpResponse, waited: Duration) {
+        let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
+        let counts = Counts { download_micros: micros(waited), ..Counts::default() };
+        response.body = CountedBody { body, counter: self, counts, waiting_since: None }.boxed();
     }
 
     pub(crate) fn add_total(&self, counts: Counts) {
@@ -97,7 +103,7 @@ fn request_counts(kind: &str, fault: Option<&UpstreamFault>, waited: Duration) -
         Some(UpstreamFault::QueueFull) => Counts::default(),
         Some(UpstreamFault::Paused { .. }) => Counts { paused_requests: 1, ..Counts::default() },
         None | Some(UpstreamFault::Denied(_) | UpstreamFault::Full(_)) => sent,
-        Some(_) if matches!(kind, "blob_head" | "blob_probe") => sent,
+        Some(_) if matches!(kind, "blob_head" | "blob_probe" | "blob_range") => sent,
         Some(fault) if kind == "manifest_head" && is_head_inconclusive(fault) => sent,
         Some(_) => Counts { upstream_faults: 1, ..sent },
     }

@@ -25,6 +25,8 @@ use crate::{ApplyError, Context, read};
 
 /// Most entries and objects that one step of an eviction examines or removes, so that other commands are applied in between.
 const EVICTION_STEP: usize = 1000;
+/// A step also ends once it has this many entries to announce, because nodes keep thousands of announcements in memory.
+const ANNOUNCED_MAX: usize = 50;
 /// Most digests that the manifests of a repository name, if an evicted image takes its content along. In larger repositories, the
 /// content is evicted when its own turn comes.
 const CONTENT_MAX: usize = 50_000;
@@ -54,15 +56,14 @@ pub(crate) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
         work: 0,
         has_moved: false,
         evicted: None,
-        removed: None,
+        removed: Vec::new(),
     };
     let is_complete = step.run(context, eviction)?;
     if let Some(last_used) = step.evicted {
         objects::record_evicted(context, region, last_used)?;
     }
-    // Gateways clear their whole metadata cache for any purged entry, so one notification is enough.
-    if let Some(entry) = step.removed {
-        context.changed(Changed::Purged(entry));
+    if !step.removed.is_empty() {
+        context.changed(Changed::Evicted(step.removed));
     }
     let after = objects::usage(context, region)?;
     Ok(Outcome::Evicted(Evicted {
@@ -120,8 +121,8 @@ struct Step<'a> {
     has_moved: bool,
     /// The last use of the last evicted object that a client has used.
     evicted: Option<Timestamp>,
-    /// The last removed entry whose content stays, because another image has it. Gateways still know the entry.
-    removed: Option<EntryRef>,
+    /// The removed entries whose content stays, because another image has it. Gateways learn of the others by their retired objects.
+    removed: Vec<EntryRef>,
 }
 
 struct Repository {
@@ -138,7 +139,7 @@ impl<'a> Step<'a> {
         let mut order = EvictionOrder::new(context, eviction, EVICTION_STEP)?;
         let mut selected = selected_objects(context, eviction)?.into_iter();
         while objects::usage(context, &eviction.region)?.live_bytes > eviction.live_bytes {
-            if self.work >= EVICTION_STEP || order.is_over() {
+            if self.work >= EVICTION_STEP || self.removed.len() >= ANNOUNCED_MAX || order.is_over() {
                 return Ok(false);
             }
             let next = if eviction.selected.is_empty() { order.next(context)? } else { selected.next() };
@@ -308,7 +309,7 @@ impl<'a> Step<'a> {
         if let Reference::Digest(digest) = &entry.reference
             && !read::locations(context.rows, digest)?.is_empty()
         {
-            self.removed = Some(entry.clone());
+            self.removed.push(entry.clone());
         }
         Ok(())
     }

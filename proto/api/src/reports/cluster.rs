@@ -54,6 +54,10 @@ pub struct ClusterGateway {
     pub downloads: u64,
     /// Running client requests.
     pub requests: u64,
+    /// What its disk tier takes.
+    pub disk_bytes: u64,
+    /// What its disk tier may take; null without one.
+    pub disk_limit_bytes: Option<u64>,
     /// When its certificate for the cluster expires; null without TLS.
     pub certificate_expires_at: Option<Time>,
     /// The age of its last report when the leader passed it on, in milliseconds.

@@ -214,6 +214,7 @@ proptest! {
         assert_round_trip(&WatchEvent::Progress(Revision(a)));
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(a), kind: Changed::Configuration }));
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(b), kind: Changed::Purged(entry.clone()) }));
+        assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(b), kind: Changed::Evicted(vec![entry.clone()]) }));
         let mut queries = vec![Query::Configuration, Query::Usage(entry.clone()), Query::Entry(entry.clone())];
         if let Reference::Tag(tag) = entry.reference {
             let upstream = entry.upstream;

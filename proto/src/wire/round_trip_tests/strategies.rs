@@ -644,6 +644,8 @@ pub(super) fn report() -> impl Strategy<Value = Report> {
             circuits,
             released: Revision(downloads),
             read_objects: Vec::new(),
+            disk_bytes: requests / 2,
+            disk_limit_bytes: draining.then_some(requests),
             certificate_expires_at: draining.then_some(Timestamp(requests)),
         },
     )

@@ -99,6 +99,10 @@ impl TestUpstream {
         self.change(reqwest::Method::PUT, "bandwidth", &json!({"total": bytes_per_second})).await;
     }
 
+    pub(crate) async fn limit_each_connection(&self, bytes_per_second: u64) {
+        self.change(reqwest::Method::PUT, "bandwidth", &json!({"per_connection": bytes_per_second})).await;
+    }
+
     /// Stops the first answer with this blob after this many bytes.
     pub(crate) async fn hang(&self, blob: &Blob, after: u64) {
         let fault =

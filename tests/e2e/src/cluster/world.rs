@@ -117,6 +117,17 @@ pub(crate) fn free_address(location: &NetworkLocation) -> SocketAddr {
 }
 
 impl World {
+    pub(crate) async fn restart_gateways_with(&mut self, argument: &str) {
+        for number in 0..self.gateways.len() {
+            let World { gateways, network, sandbox, .. } = self;
+            gateways[number].stop().await;
+            gateways[number].arguments.push(argument.to_owned());
+            gateways[number].start(sandbox, network);
+            self.until_ready(number).await;
+            self.until_balanced(number).await;
+        }
+    }
+
     /// Starts all processes and waits until images can be pulled.
     pub(crate) async fn start(shape: Shape) -> Self {
         Self::start_on(Sandbox::new(), Network::relay(), shape).await

@@ -16,6 +16,7 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::metadata::{Leases, MetaStore};
 use roadstead_rpc::Dialer;
 use roadstead_storage::ChecksumKeys;
+use roadstead_storage::config::DiskConfig;
 use roadstead_storage::object::{ObjectTier, Options};
 use roadstead_storage::testing::faulty::FaultyStore;
 use tokio_util::sync::CancellationToken;
@@ -62,7 +63,7 @@ async fn start(world: &World, name: &str) -> Option<Gateway> {
     let exchange: Arc<dyn HttpExchange> = Arc::new(Exchange { upstream: Arc::clone(&world.upstream), recorder });
     let clock = Arc::new(world.clock(name));
     let dialer = Dialer::through(Arc::new(Network));
-    let components = components(&world.bucket, meta, exchange, clock, dialer).await?;
+    let components = components(name, &world.bucket, meta, exchange, clock, dialer).await?;
     let storage = SpaceSettings {
         limit: world.budget.map_or(StorageLimit::Unlimited, StorageLimit::Budget),
         // The remains of a crash are deleted before the end of a run.
@@ -80,6 +81,7 @@ async fn start(world: &World, name: &str) -> Option<Gateway> {
 
 /// The parts of a gateway. `None` if the bucket is unavailable.
 pub(crate) async fn components(
+    name: &str,
     bucket: &Arc<FaultyStore>,
     meta: Arc<impl MetaStore + Leases>,
     exchange: Arc<dyn HttpExchange>,
@@ -87,7 +89,10 @@ pub(crate) async fn components(
     dialer: Dialer,
 ) -> Option<Components> {
     let telemetry = Telemetry::new().expect("telemetry needs no settings");
-    let storage = roadstead_storage::config::Config::local("unused");
+    let mut storage = roadstead_storage::config::Config::local("unused");
+    // Most reads miss the memory. The disk evicts nothing, because its order after a restart depends on real times of files.
+    storage.memory_bytes = 2 << 20;
+    storage.disk = Some(DiskConfig { path: Path::new(name).join("cache"), max_bytes: Some(256 << 20) });
     let options = Options { part_bytes: PART_BYTES, ..Options::cloud(storage.upload_bytes, CHECKSUM_BYTES) };
     let keys = ChecksumKeys::new(&[1; 32], &[]);
     let objects = match ObjectTier::open(Arc::clone(bucket) as _, Some(Arc::clone(bucket) as _), &keys, options).await {
@@ -98,7 +103,7 @@ pub(crate) async fn components(
         }
     };
     let segments = objects.segments();
-    let store = roadstead_storage::open::stack(objects, &storage, &telemetry.meter());
+    let store = roadstead_storage::open::stack(objects, &storage, &telemetry.meter()).await;
     Some(Components {
         nodes: None,
         meta: Arc::clone(&meta) as Arc<_>,
@@ -121,7 +126,7 @@ pub(crate) fn config(name: &str, space: SpaceSettings) -> Config {
     Config {
         peer_address: Some(format!("{name}:{PEER_PORT}")),
         anonymous_pull: AnonymousPull::On,
-        limits: Limits { manifest_memory: 1 << 20, ..Limits::default() },
+        limits: Limits { manifest_memory: 1 << 20, smallest_range: Some(32 << 10), ..Limits::default() },
         mirror_registry: Some(RegistryId(1)),
         space,
         drain_timeout: Duration::from_secs(10),

@@ -20,6 +20,7 @@ const FAULT_EFFECT: Duration = Duration::from_secs(12);
 struct Download<'a> {
     host: &'a str,
     began: Duration,
+    first_get: u64,
     may_repeat: bool,
     /// Whether it began while its gateway got no leases.
     is_deferred: bool,
@@ -39,6 +40,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
     // The last download of each digest by each gateway.
     let mut downloads: BTreeMap<(String, &str), Download<'_>> = BTreeMap::new();
     let mut gets = BTreeMap::new();
+    let mut replaced = BTreeSet::new();
     let mut without_metadata = BTreeSet::new();
     let mut last_fault: Option<Duration> = None;
     let mut is_isolated = false;
@@ -83,6 +85,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
                     Download {
                         host,
                         began,
+                        first_get: *get,
                         may_repeat: after_fault,
                         is_deferred,
                         has_ended: false,
@@ -90,6 +93,13 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
                     },
                 );
             }
+            // The download continues in ranges, and closes its first connection.
+            EventKind::DownloadStarted { get, digest, .. } => {
+                let key = (digest.to_string(), event.host.as_str());
+                replaced.extend(downloads.get(&key).map(|download| download.first_get));
+                gets.insert(*get, key);
+            }
+            EventKind::DownloadEnded { get, ending: Ending::Cancelled, .. } if replaced.contains(get) => {}
             EventKind::DownloadEnded { get, ending: Ending::Whole, .. } => {
                 if let Some(download) = gets.get(get).and_then(|key| downloads.get_mut(key)) {
                     download.has_ended = true;

@@ -101,7 +101,7 @@ variable "gateways" {
   description = "Size and number of the gateways of each region. Gateways are added when they send more than `target_gbps` Gbit/s on average."
   type = object({
     instance_type = optional(string, "c6in.large")
-    disk_gib      = optional(number, 50)
+    disk_gib      = optional(number, 100)
     min           = optional(number, 3)
     max           = optional(number, 9)
     target_gbps   = optional(number, 1.5)

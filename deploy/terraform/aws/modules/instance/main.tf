@@ -131,6 +131,7 @@ resource "aws_launch_template" "this" {
     ebs {
       volume_type           = "gp3"
       volume_size           = var.disk_gib
+      throughput            = var.role == "gateway" ? 250 : 125 # MiB/s: the disk tier has to fill the network.
       encrypted             = true
       delete_on_termination = true
     }

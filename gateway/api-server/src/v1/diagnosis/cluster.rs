@@ -70,6 +70,8 @@ fn gateway(member: &FleetMember) -> ClusterGateway {
         is_draining: report.is_some_and(|report| report.draining),
         downloads: report.map_or(0, |report| report.downloads),
         requests: report.map_or(0, |report| report.requests),
+        disk_bytes: report.map_or(0, |report| report.disk_bytes),
+        disk_limit_bytes: report.and_then(|report| report.disk_limit_bytes),
         certificate_expires_at: report.and_then(|report| report.certificate_expires_at).map(Into::into),
         last_report_ago_ms: u64::try_from(member.last_report_ago.as_millis()).unwrap_or(u64::MAX),
     }

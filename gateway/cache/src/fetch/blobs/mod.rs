@@ -3,6 +3,7 @@
 //! The order is memory, metadata, a running download, a new download. An (upstream, repository) can use stored bytes or a
 //! running download only after its upstream has confirmed that it has the blob.
 
+mod far_ranges;
 mod reader;
 mod upstream_order;
 
@@ -13,6 +14,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::trace;
 use tracing::{debug, warn};
 
+pub use self::far_ranges::FarRanges;
 pub use self::reader::BlobReader;
 use self::upstream_order::BlobCandidates;
 use super::blob_bytes::BlobSource;
@@ -42,6 +44,7 @@ const JOIN_ATTEMPTS: usize = 3;
 /// Finds and opens the blobs of all registries.
 pub struct Blobs {
     pub reader: BlobReader,
+    pub far_ranges: Option<FarRanges>,
     pub downloads: Arc<RunningDownloads>,
     pub access: Arc<ContentAccessChecker>,
     pub metadata: Arc<MetadataCache>,

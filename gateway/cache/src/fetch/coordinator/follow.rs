@@ -220,6 +220,7 @@ impl Follower {
             };
             self.access.stored(download, AccessibleContent { access, location: Some(location) }).await;
         } else {
+            download.spool().keep(self.access.objects.hold(location.key));
             download.set_storage_result(StorageResult::Stored(location));
             let reader = AdmittedReader { target: target.clone(), began: download.began().unwrap_or_default() };
             self.access.record(&reader).await;

@@ -15,6 +15,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::{limits, trace};
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::error::StorageError;
+use roadstead_storage::parallel_ranges::ParallelRanges;
 use roadstead_storage::temp_file::TempFile;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
@@ -42,6 +43,7 @@ use crate::stored_objects::{StoreReservation, StoredObjects};
 /// Downloads blobs and stores them. See the module documentation.
 pub struct Leader {
     pub client: Arc<UpstreamClient>,
+    pub ranges: Option<ParallelRanges>,
     pub regions: Arc<Regions>,
     pub metadata: Arc<MetadataCache>,
     pub store: Arc<dyn BlobStore>,
@@ -238,7 +240,13 @@ impl Leader {
     }
 
     fn upstream<'a>(&'a self, download: &'a Download) -> UpstreamDownload<'a> {
-        UpstreamDownload { client: &self.client, metrics: &self.metrics, timeouts: self.timeouts, download }
+        UpstreamDownload {
+            client: &self.client,
+            ranges: self.ranges.as_ref(),
+            metrics: &self.metrics,
+            timeouts: self.timeouts,
+            download,
+        }
     }
 
     /// Opens another region's copy for the missing bytes, if content access permits it. If the copy breaks off, the
@@ -258,8 +266,11 @@ impl Leader {
         let copy = self.regions.open(&looked_up.elsewhere.copies, offset).await?;
         debug!(digest = %download.digest(), object = %copy.location.key, offset, "copying from another region");
         download.copies_under(access);
-        let body = copy.bytes.map(|item| item.map_err(|error| ExchangeError::Connection(error.to_string())));
-        Some(BlobBody { offset, size: Some(copy.location.size), body: body.boxed(), is_from_upstream: false })
+        let size = Some(copy.location.size);
+        let body = copy
+            .split(self.ranges.as_ref(), offset)
+            .map(|item| item.map_err(|error| ExchangeError::Connection(error.to_string())));
+        Some(BlobBody { offset, size, body: body.boxed(), is_from_upstream: false, ranges_at: None })
     }
 
     /// Completes when another gateway is to continue the download. Before the body has begun, a stall is the only reason. A download

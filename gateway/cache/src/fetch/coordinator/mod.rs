@@ -58,7 +58,7 @@ impl Coordinator {
     pub(super) async fn run(&self, download: &Download, mut state: State) {
         let source = &download.target().view.source;
         let mut slot = Some(self.limits.lead(download.requesters(), source).await);
-        let mut writer = VerifyingWriter::new(download, self.leader.timeouts.standstill);
+        let mut writer = VerifyingWriter::new(download, self.leader.store.disk_tier(), self.leader.timeouts.standstill);
         let mut changes = LeaderChanges::default();
         loop {
             state = match state {
@@ -90,7 +90,7 @@ impl Coordinator {
                     let Leader { store, access, .. } = &self.leader;
                     read_from_store(&**store, access, download, *content, &mut writer).await
                 }
-                State::Ended => return,
+                State::Ended => return writer.keep_on_disk(),
             };
         }
     }

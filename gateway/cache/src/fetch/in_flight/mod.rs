@@ -36,6 +36,7 @@ use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_upstream::error::UpstreamFault;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
@@ -104,6 +105,8 @@ pub(super) struct Download {
     followers: watch::Sender<usize>,
     /// Bytes sent to them.
     relayed: AtomicU64,
+    /// Bytes that clients have requested from the upstream beside the download.
+    passed_through: AtomicU64,
     /// Further readers. Access to a running download requires the same proof as access to stored bytes.
     readers: Mutex<AdmittedReaders>,
 }
@@ -132,6 +135,7 @@ impl Download {
             replaces: Mutex::new(replaces),
             copied: OnceLock::new(),
             followers: watch::Sender::new(0),
+            passed_through: AtomicU64::new(0),
             relayed: AtomicU64::new(0),
             readers: Mutex::default(),
         }
@@ -234,6 +238,11 @@ impl Download {
     /// The bytes that were received, and those that were sent to followers.
     pub(super) fn transferred(&self) -> (u64, u64) {
         (self.progress.borrow().received, self.relayed.load(Ordering::Relaxed))
+    }
+
+    /// Counts bytes that are requested beside the download. Returns their sum.
+    pub(super) fn add_passed_through(&self, bytes: u64) -> u64 {
+        self.passed_through.fetch_add(bytes, Ordering::Relaxed) + bytes
     }
 
     /// Sets the storage result. Later calls have no effect.
@@ -404,6 +413,18 @@ impl Download {
     /// Whether the upstream has refused the blob.
     pub(super) fn is_refused(&self) -> bool {
         matches!(&self.progress.borrow().state, DownloadState::Failed(error) if error.is_refusal())
+    }
+
+    /// What was wrong, if the upstream has sent other bytes than those of the digest, to this gateway or to the one that it followed.
+    pub(super) fn damage(&self) -> Option<String> {
+        match &self.progress.borrow().state {
+            _ if self.copied().is_some() => None,
+            DownloadState::Failed(DownloadError::Corrupt(mismatch)) => Some(mismatch.to_string()),
+            DownloadState::Failed(DownloadError::Upstream { fault: UpstreamFault::Damaged(cause), .. }) => {
+                Some(cause.clone())
+            }
+            _ => None,
+        }
     }
 
     /// The label of its failure, if it has failed.

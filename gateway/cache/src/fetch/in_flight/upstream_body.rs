@@ -1,12 +1,17 @@
 //! Reads a body from an upstream into a download, and resumes it when it breaks off.
 
+use std::sync::Arc;
+
 use futures::StreamExt as _;
 use futures::future::poll_immediate;
 use roadstead_base::config::Timeouts;
+use roadstead_base::headers::loop_detection::passed_clusters;
 use roadstead_base::metrics::DownloadMetrics;
 use roadstead_proto::{limits, trace};
+use roadstead_storage::parallel_ranges::ParallelRanges;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, transport_fault};
+use roadstead_upstream::requests::blob_ranges::BlobRanges;
 use roadstead_upstream::requests::blob_requests::{self, BlobBody};
 use roadstead_upstream::requests::deadline::Deadline;
 
@@ -17,7 +22,8 @@ use super::verifying_writer::VerifyingWriter;
 use crate::fetch::blob_target::BlobTarget;
 
 pub(crate) struct UpstreamDownload<'a> {
-    pub(crate) client: &'a UpstreamClient,
+    pub(crate) client: &'a Arc<UpstreamClient>,
+    pub(crate) ranges: Option<&'a ParallelRanges>,
     pub(crate) metrics: &'a DownloadMetrics,
     pub(crate) timeouts: Timeouts,
     pub(crate) download: &'a Download,
@@ -71,7 +77,28 @@ impl UpstreamDownload<'_> {
 
     async fn request(&self, offset: u64, deadline: &Deadline) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
         let BlobTarget { view, repository, digest, .. } = self.download.target();
-        blob_requests::get(self.client, view, repository, digest, offset, deadline).await
+        blob_requests::get(self.client, view, repository, digest, offset, deadline)
+            .await
+            .map(|answer| answer.map(|body| self.split(body)))
+    }
+
+    /// Lets a body continue by several connections if it is slow.
+    fn split(&self, mut body: BlobBody) -> BlobBody {
+        if let (Some(ranges), Some(at), Some(size)) = (self.ranges, body.ranges_at.take(), body.size) {
+            let source = BlobRanges {
+                client: Arc::clone(self.client),
+                view: Arc::clone(&self.download.target().view),
+                requesters: self.download.requesters().clone(),
+                passed_clusters: passed_clusters(),
+                timeout: self.timeouts.answer,
+                at,
+                size,
+                has_worked: false.into(),
+            };
+            body.body =
+                ranges.split(body.body, body.offset..size, self.download.source.base.as_str(), Arc::new(source));
+        }
+        body
     }
 
     /// Continues the download of another gateway: requests everything from `offset` on.

@@ -14,7 +14,7 @@
 //! A writer outlives the source of its bytes: after a hand-over, the next source continues at [`VerifyingWriter::received_bytes`].
 //!
 //! ```text
-//! let mut writer = VerifyingWriter::new(&download, standstill);
+//! let mut writer = VerifyingWriter::new(&download, disk, standstill);
 //! writer.open(size, temp_file);
 //! for piece in body {
 //!     writer.write(piece).await?;
@@ -23,6 +23,7 @@
 //! let content = writer.take_verified();
 //! ```
 
+use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use roadstead_base::telemetry::steps;
 use roadstead_proto::image::digest::Verifier;
 use roadstead_proto::offload::offload;
 use roadstead_proto::trace;
+use roadstead_storage::disk_tier::{BlockTags, DiskTier};
 use roadstead_storage::temp_file::TempFile;
 use tokio::task::JoinHandle;
 use tracing::warn;
@@ -78,6 +80,8 @@ struct HashWorker {
     target: SpoolTarget,
     /// Number of bytes in files.
     written: u64,
+    /// The tags of these bytes, if there is a disk tier.
+    tags: Option<BlockTags>,
 }
 
 /// The received part of a blob. It stays when the rest comes from another gateway or the upstream.
@@ -97,12 +101,25 @@ pub(crate) struct VerifyingWriter<'a> {
     verified: Option<VerifiedContent>,
     /// How long an unbacked spool waits for a stalled reader.
     standstill: Duration,
+    disk: Option<&'a Arc<DiskTier>>,
+    /// What the disk tier can keep, once the body is verified.
+    copy: Option<LocalCopy>,
+}
+
+enum LocalCopy {
+    Memory(Vec<Bytes>),
+    File(Arc<File>, BlockTags),
 }
 
 impl<'a> VerifyingWriter<'a> {
-    pub(crate) fn new(download: &'a Download, standstill: Duration) -> Self {
-        let worker =
-            HashWorker { verifier: Verifier::new(download.digest()), target: SpoolTarget::Unnamed(None), written: 0 };
+    pub(crate) fn new(download: &'a Download, disk: Option<&'a Arc<DiskTier>>, standstill: Duration) -> Self {
+        let tags = disk.map(|disk| disk.tags_for(download.digest()));
+        let worker = HashWorker {
+            verifier: Verifier::new(download.digest()),
+            target: SpoolTarget::Unnamed(None),
+            written: 0,
+            tags,
+        };
         Self {
             download,
             is_open: false,
@@ -116,6 +133,8 @@ impl<'a> VerifyingWriter<'a> {
             has_temp_file: false,
             verified: None,
             standstill,
+            disk,
+            copy: None,
         }
     }
 
@@ -202,8 +221,14 @@ impl<'a> VerifyingWriter<'a> {
         }
         let mut worker = self.ready().await?;
         worker.hash(&self.batch);
-        let HashWorker { verifier, target, .. } = worker;
+        let HashWorker { verifier, target, written, tags } = worker;
         verifier.finish().map_err(DownloadError::Corrupt)?;
+        self.copy = tags.and_then(|tags| match &target {
+            SpoolTarget::Unnamed(Some(unnamed)) if written == self.received_bytes => {
+                Some(LocalCopy::File(Arc::clone(&unnamed.file), tags))
+            }
+            _ => self.download.spool().in_memory().map(LocalCopy::Memory),
+        });
         let temp_file = match target {
             // A body that fits in memory is not in the file.
             SpoolTarget::Store(temp_file) if temp_file.len() == self.received_bytes && self.received_bytes > 0 => {
@@ -217,6 +242,20 @@ impl<'a> VerifyingWriter<'a> {
             is_whole: !self.download.spool().is_unbacked(),
         });
         Ok(())
+    }
+
+    /// Passes the body to the disk tier, if it was verified and has become a stored object.
+    pub(crate) fn keep_on_disk(self) {
+        let (Some(disk), Some(copy), Some(object)) = (self.disk, self.copy, self.download.spool().kept_object()) else {
+            return;
+        };
+        if !self.download.priority().is_prefetch() {
+            disk.note_use(&object);
+        }
+        match copy {
+            LocalCopy::Memory(pieces) => disk.keep_bytes(object, pieces),
+            LocalCopy::File(file, tags) => disk.keep_file(object, file, tags),
+        }
     }
 
     async fn submit_batch(&mut self) -> Result<(), DownloadError> {
@@ -257,6 +296,9 @@ impl HashWorker {
         while !matches!(self.target, SpoolTarget::Nowhere) {
             match self.write_here(spool, pieces) {
                 Ok(file) => {
+                    if let Some(tags) = &mut self.tags {
+                        pieces.iter().for_each(|piece| tags.update(piece));
+                    }
                     self.written += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
                     return spool.written(file, self.written);
                 }

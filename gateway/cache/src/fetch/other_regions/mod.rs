@@ -14,9 +14,11 @@
 //! and no content access, because the upstream has not been asked.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -27,6 +29,7 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::limits;
 use roadstead_storage::blob::{BlobStore, BlobStream};
 use roadstead_storage::error::StorageError;
+use roadstead_storage::parallel_ranges::{ByteStream, ParallelRanges, RangeSource};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -75,6 +78,39 @@ pub(super) struct RegionCopy {
     pub(super) location: BlobLocation,
     /// The bytes from the requested offset on.
     pub(super) bytes: BoxStream<'static, Result<Bytes, CopyError>>,
+    ranges: CopyRanges,
+}
+
+impl RegionCopy {
+    /// The bytes from `offset` on, where it was opened, by several connections if they are slow.
+    pub(super) fn split(self, ranges: Option<&ParallelRanges>, offset: u64) -> ByteStream<CopyError> {
+        let Some(ranges) = ranges else { return self.bytes };
+        let region = self.ranges.other.region.to_string();
+        ranges.split(self.bytes, offset..self.location.size, &region, Arc::new(self.ranges))
+    }
+}
+
+struct CopyRanges {
+    regions: Arc<Regions>,
+    other: Arc<OtherRegion>,
+    location: BlobLocation,
+}
+
+#[async_trait]
+impl RangeSource<CopyError> for CopyRanges {
+    async fn open(&self, range: Range<u64>) -> Result<ByteStream<CopyError>, CopyError> {
+        let Self { regions, other, location } = self;
+        let region = other.region.clone();
+        match tokio::time::timeout(regions.times.silence, other.store.get(&location.key, location.size, range)).await {
+            Ok(Ok(bytes)) => Ok(Arc::clone(regions).watched(Arc::clone(other), *location, bytes)),
+            Ok(Err(source)) => Err(CopyError::Store { region, source }),
+            Err(_) => Err(CopyError::Silent(region)),
+        }
+    }
+
+    fn allows_parallel(&self) -> bool {
+        self.regions.readable(&self.other.region, &self.location, Instant::now()).is_some()
+    }
 }
 
 /// Why a copy could not be opened or read to its end.
@@ -138,7 +174,9 @@ impl Regions {
                 Ok(Ok(bytes)) => {
                     self.metrics.copied(region, "opened");
                     let bytes = Arc::clone(self).watched(Arc::clone(other), *location, bytes);
-                    return Some(RegionCopy { location: *location, bytes });
+                    let ranges =
+                        CopyRanges { regions: Arc::clone(self), other: Arc::clone(other), location: *location };
+                    return Some(RegionCopy { location: *location, bytes, ranges });
                 }
                 Ok(Err(source)) => CopyError::Store { region: region.clone(), source },
                 Err(_) => CopyError::Silent(region.clone()),
@@ -151,7 +189,7 @@ impl Regions {
     /// Reads a small copy whole, within the time that a copy may take to start.
     pub(super) async fn read(self: &Arc<Self>, copies: &[(RegionId, BlobLocation)]) -> Option<Bytes> {
         let read = async {
-            let RegionCopy { location, mut bytes } = self.open(copies, 0).await?;
+            let RegionCopy { location, mut bytes, .. } = self.open(copies, 0).await?;
             let mut all = BytesMut::with_capacity(usize::try_from(location.size).ok()?);
             while let Some(piece) = bytes.next().await {
                 all.extend_from_slice(&piece.ok()?);

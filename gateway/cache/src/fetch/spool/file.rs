@@ -43,14 +43,14 @@ impl SpoolFolder {
         let file = tempfile::tempfile_in(&self.path)?;
         self.floor.admit(&file, 0)?;
         let of_group = Arc::clone(self.taken.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_default());
-        Ok(UnnamedFile { file, floor: self.floor, taken: AtomicU64::new(0), of_group })
+        Ok(UnnamedFile { file: Arc::new(file), floor: self.floor, taken: AtomicU64::new(0), of_group })
     }
 }
 
 /// A temporary file, which disappears with its last reader or the process.
 #[derive(Debug)]
 pub struct UnnamedFile {
-    file: File,
+    pub(crate) file: Arc<File>,
     floor: FreeSpaceFloor,
     taken: AtomicU64,
     of_group: Arc<AtomicU64>,

@@ -68,9 +68,9 @@ pub struct SpoolSpace {
 }
 
 /// An item of a reader's stream, with its share of the memory for unread bytes.
-struct UnreadBytes {
-    bytes: Bytes,
-    _share: OwnedSemaphorePermit,
+pub(super) struct UnreadBytes {
+    pub(super) bytes: Bytes,
+    pub(super) _share: OwnedSemaphorePermit,
 }
 
 impl AsRef<[u8]> for UnreadBytes {
@@ -165,6 +165,12 @@ impl Spool {
             pieces.reverse();
             pieces
         })
+    }
+
+    /// All bytes, if they fit in memory.
+    pub fn in_memory(&self) -> Option<Vec<Bytes>> {
+        let state = self.state();
+        (state.recent_from() == 0).then(|| state.recent.iter().map(|(_, piece)| piece.clone()).collect())
     }
 
     /// Creates an unnamed file for this spool. Blocks.

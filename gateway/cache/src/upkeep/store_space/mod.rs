@@ -278,6 +278,11 @@ impl SpaceManager {
             let view = self.meta.storage(&StorageQuery { region, after }, Consistency::Local).await?;
             let Some(last) = view.retired.last() else { return Ok(view.usage) };
             self.objects.close(&view.retired, last.revision);
+            if let Some(disk) = self.store.disk_tier() {
+                for retired in view.retired.iter().filter(|retired| !retired.is_live) {
+                    disk.remove(retired.object);
+                }
+            }
         }
     }
 

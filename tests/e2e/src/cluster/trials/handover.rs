@@ -12,7 +12,9 @@ const PIECES: u64 = 4 << 20;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_download_continues_when_its_leading_gateway_is_killed() {
     let size = in_short_and_long(100_000_000, 1_000_000_000);
+    // One connection, so that the upstream can hold the download at its middle.
     let mut world = World::start(THREE).await;
+    world.restart_gateways_with("--parallel-ranges=false").await;
     let image = world.upstream.create_image("library/large:1", 2, &[size], false).await;
     let blob = image.largest().clone();
     let half = size / 2;

@@ -55,3 +55,18 @@ async fn concurrent_pulls_of_one_image_cause_one_download() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_byte_is_downloaded_once_also_by_several_connections() {
+    let mut world = World::start(THREE).await;
+    let size = in_short_and_long(16_000_000, 64_000_000);
+    let image = world.upstream.create_image("library/large:1", 1, &[size], false).await;
+    world.upstream.limit_each_connection(in_short_and_long(1_000_000, 10_000_000)).await;
+    let report = world.load(&["--runners", "64", &image.at(world.balancer)]).report(TIMEOUT).await;
+    report.assert_no_failure("concurrent pulls");
+    let counters = world.upstream.counters().await;
+    let sent = counters.bytes_of(&image.largest().digest);
+    let gets = counters.gets_of(&image.largest().digest);
+    measured!("the upstream sent {sent} bytes for a layer of {size}, in {gets} responses");
+    assert!(gets > 8 && sent < size * 5 / 4);
+}

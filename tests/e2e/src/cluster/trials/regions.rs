@@ -62,6 +62,7 @@ async fn a_region_copies_from_the_other_and_serves_pulls_without_it() {
     world.until_leader_elected().await;
     world.gateways[EU].kill();
     let World { gateways, network, sandbox, .. } = &mut world;
+    gateways[EU].arguments.push("--blob-disk=0".to_owned());
     gateways[EU].start(sandbox, network);
     world.until_ready(EU).await;
     world.pull_with_clients(&first, eu, 3, TIMEOUT).await;

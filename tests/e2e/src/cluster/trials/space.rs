@@ -64,14 +64,7 @@ impl World {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
     let mut world = World::start(Shape { nodes: 1, gateways: 2, ..THREE }).await;
-    for number in 0..world.gateways.len() {
-        let World { gateways, network, sandbox, .. } = &mut world;
-        gateways[number].stop().await;
-        gateways[number].arguments.push(format!("--storage-budget={BUDGET}"));
-        gateways[number].start(sandbox, network);
-        world.until_ready(number).await;
-        world.until_balanced(number).await;
-    }
+    world.restart_gateways_with(&format!("--storage-budget={BUDGET}")).await;
     let mut images = Vec::new();
     for seed in 0..IMAGES {
         let name = format!("library/image{seed}:1");

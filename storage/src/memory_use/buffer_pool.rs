@@ -13,7 +13,7 @@ use crate::checksums::BLOCK_BYTES;
 const IDLE_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Pool {
+pub(crate) struct Pool {
     /// Locked only to push or pop, never across an await or a read.
     idle: Mutex<Vec<Vec<u8>>>,
 }
@@ -26,13 +26,13 @@ struct Pooled {
 
 impl Pool {
     /// Returns an empty buffer with capacity for `len` bytes.
-    pub(super) fn take(&self, len: usize) -> Vec<u8> {
+    pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         let idle = if len as u64 == BLOCK_BYTES { self.idle().pop() } else { None };
         idle.unwrap_or_else(|| Vec::with_capacity(len))
     }
 
     /// Converts a buffer to shared bytes. Shorter buffers, of small objects and last blocks, are not reused.
-    pub(super) fn share(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
+    pub(crate) fn share(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
         if buffer.capacity() as u64 != BLOCK_BYTES {
             return buffer.into();
         }

@@ -15,24 +15,24 @@ pub(crate) struct ReadBudget {
 
 /// Bytes taken from a budget. Returned when dropped.
 #[derive(Debug)]
-pub(super) struct ReadBudgetShare {
+pub(crate) struct ReadBudgetShare {
     _units: OwnedSemaphorePermit,
 }
 
 impl ReadBudget {
-    pub(super) fn new(bytes: u64) -> Self {
+    pub(crate) fn new(bytes: u64) -> Self {
         let total = u32::try_from(bytes / UNIT).unwrap_or(u32::MAX);
         Self { units: Arc::new(Semaphore::new(total as usize)), total }
     }
 
     /// Takes `bytes`, or returns `None` if they are not available now.
-    pub(super) fn try_take(&self, bytes: u64) -> Option<ReadBudgetShare> {
+    pub(crate) fn try_take(&self, bytes: u64) -> Option<ReadBudgetShare> {
         let units = u32::try_from(bytes.div_ceil(UNIT)).ok()?;
         Arc::clone(&self.units).try_acquire_many_owned(units).ok().map(|units| ReadBudgetShare { _units: units })
     }
 
     /// Waits for `bytes`, in order of arrival. A request for more than the whole budget gets the whole budget.
-    pub(super) async fn take(&self, bytes: u64) -> Option<ReadBudgetShare> {
+    pub(crate) async fn take(&self, bytes: u64) -> Option<ReadBudgetShare> {
         let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX).min(self.total);
         // The semaphore is never closed, so this always returns a share. If it did not, the read would continue without
         // a limit.

@@ -5,11 +5,12 @@
 //! not evict popular content.
 //!
 //! moka applies insertions in batches. Without further measures, 64 chunks of 4 MiB could wait in its queue above the
-//! limit. So every load ends with [`ChunkMemory::apply_insertions`].
+//! limit. So every load applies them.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use moka::future::Cache;
 use moka::policy::EvictionPolicy;
 use roadstead_proto::cache::entry::ObjectKey;
@@ -47,11 +48,27 @@ impl Chunk {
         self.len
     }
 
+    pub(crate) fn blocks(&self) -> &[Bytes] {
+        &self.blocks
+    }
+
     /// The block that contains byte `at` of the chunk, and the offset of its first byte.
     pub(crate) fn block(&self, at: u64) -> (Bytes, u64) {
         let index = at / BLOCK_BYTES;
         (self.blocks[index as usize].clone(), index * BLOCK_BYTES)
     }
+}
+
+/// Arranges consecutive bytes in blocks. The object tier returns whole blocks, which are used without a copy.
+pub(crate) fn into_blocks(items: Vec<Bytes>) -> Vec<Bytes> {
+    let block = BLOCK_BYTES as usize;
+    if items
+        .split_last()
+        .is_some_and(|(last, others)| last.len() <= block && others.iter().all(|item| item.len() == block))
+    {
+        return items;
+    }
+    items.concat().chunks(block).map(Bytes::copy_from_slice).collect()
 }
 
 /// A cache of chunks with frequency-based admission.
@@ -78,24 +95,20 @@ impl ChunkMemory {
     }
 
     /// Returns the chunk, or loads it once for all concurrent callers. An error is returned to all of them and not
-    /// cached.
+    /// cached. Afterwards the size limit holds, and [`ChunkMemory::contains`] shows whether the chunk was admitted.
     pub(crate) async fn get_or_load(
         &self,
         key: ChunkKey,
-        load: impl Future<Output = Result<Arc<Chunk>, StorageError>>,
+        load: BoxFuture<'_, Result<Arc<Chunk>, StorageError>>,
     ) -> Result<Arc<Chunk>, StorageError> {
-        self.chunks.try_get_with(key, load).await.map_err(|error| (*error).clone())
+        let chunk = self.chunks.try_get_with(key, load).await.map_err(|error| (*error).clone());
+        self.chunks.run_pending_tasks().await;
+        chunk
     }
 
     /// Whether a whole chunk fits without evicting anything.
     pub(crate) fn has_space(&self) -> bool {
         self.chunks.weighted_size() + u64::from(weight(CHUNK_BYTES as usize)) <= self.capacity
-    }
-
-    /// Applies queued insertions. Afterwards the size limit holds, and [`ChunkMemory::contains`] shows whether a chunk
-    /// was admitted.
-    pub(crate) async fn apply_insertions(&self) {
-        self.chunks.run_pending_tasks().await;
     }
 
     /// Removes the chunks of an object of `size` bytes.

@@ -1,0 +1,87 @@
+//! Downloads from an upstream that limits each connection.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use roadstead_loadtest::image::{Blob, Image};
+use roadstead_loadtest::registry::{Bandwidth, Config, Effect, Fault, Kind, Redirect};
+
+use crate::support::world::{World, blob, eventually, pause_time};
+
+async fn with_slow_cdn(size: u64) -> (World, Blob) {
+    pause_time();
+    let bandwidth = Bandwidth { total: None, per_connection: Some(size / 4) };
+    let mut world =
+        World::with(vec![Config { bandwidth, redirect: Some(Redirect::default()), ..Config::default() }], |_| {}).await;
+    world.limits.smallest_range = Some(64 << 10);
+    world.restart().await;
+    let image = Image::builder(1).layers(&[size]).build();
+    world.upstream().push("a", "x", &image);
+    (world, image.layers()[0].clone())
+}
+
+#[tokio::test]
+async fn ranges_go_to_the_target_of_the_redirect_side_by_side() {
+    let (world, layer) = with_slow_cdn(2_000_000).await;
+    assert_eq!(world.get(&blob("a", layer.digest())).await.digest(), layer.digest());
+    let counters = world.upstream().counters();
+    assert_eq!(counters.of(Kind::BlobGet), 1);
+    assert!(counters.peak_in_flight(Kind::CdnGet) >= 8);
+    assert!(counters.bytes_of(layer.digest()) < layer.size() * 11 / 10);
+}
+
+#[tokio::test]
+async fn no_fault_of_ranges_reaches_the_client() {
+    let (mut world, _) = with_slow_cdn(1_000_000).await;
+    let faults = [
+        Fault::new(Effect::IgnoreRange),
+        Fault::new(Effect::WrongRange { by: 1 }),
+        Fault::status(429, "TOOMANYREQUESTS").skip(1),
+        Fault::status(429, "TOOMANYREQUESTS").skip(4).times(5),
+        Fault::new(Effect::Hold).skip(1),
+        Fault::new(Effect::Hang { after: 100 }).skip(3).times(1),
+        Fault::new(Effect::Reset { after: 40_000 }).skip(1),
+        Fault::new(Effect::ExpireRedirects { after: 100 }).skip(8).times(1),
+    ];
+    for (seed, fault) in (2..).zip(faults) {
+        let image = Image::builder(seed).layers(&[1_000_000]).build();
+        let layer = image.layers()[0].digest();
+        let ranges = world.upstream().counters().ranged();
+        world.upstream().push("a", "x", &image);
+        world.upstream().set_faults([fault.clone().on(Kind::CdnGet)]);
+        assert_eq!(world.get(&blob("a", layer)).await.digest(), layer, "{fault:?}");
+        assert!(world.upstream().counters().ranged() > ranges, "{fault:?}");
+        world.restart().await;
+    }
+}
+
+#[tokio::test]
+async fn the_end_of_a_layer_is_passed_through_while_the_download_is_far_from_it() {
+    let (world, layer) = with_slow_cdn(5_000_000).await;
+    world.upstream().set_faults([Fault::new(Effect::Hang { after: 10 }).on(Kind::CdnGet).times(1)]);
+    let answer = world.request(Method::GET, &blob("a", layer.digest()), &[("range", "bytes=-47")]).await;
+    assert_eq!(answer.body, layer.content().read(layer.size() - 47, 47));
+    assert!(world.upstream().counters().bytes_of(layer.digest()) < 100);
+}
+
+#[tokio::test]
+async fn a_layer_that_is_always_damaged_is_downloaded_twice_and_its_end_is_never_served() {
+    let mut world = World::start().await;
+    world.limits.smallest_range = Some(1 << 20);
+    world.restart().await;
+    let image = Image::builder(1).layers(&[5_000_000]).build();
+    let layer = image.layers()[0].digest();
+    world.upstream().push("a", "x", &image);
+    world.upstream().set_faults([Fault::new(Effect::Corrupt { at: 5 }).on(Kind::BlobGet)]);
+    for range in ["bytes=0-", "bytes=-47"].repeat(4) {
+        if let Ok(response) = world.send(Method::GET, &world.url(&blob("a", layer)), &[("range", range)]).await {
+            assert!(response.status() == 502 || response.bytes().await.is_err(), "{range}");
+        }
+        eventually("the download has ended", async || world.metrics().await.contains("roadstead_downloads_running 0"))
+            .await;
+    }
+    assert_eq!(world.upstream().counters().blob_gets(layer), 2);
+    world.upstream().set_faults([]);
+    world.clock.advance(Duration::from_secs(5));
+    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+}

@@ -1,0 +1,145 @@
+//! Requests for ranges of a blob that is being downloaded. They only save time, so their faults do not count for the circuit breaker.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::TryStreamExt as _;
+use http::header::{ACCEPT_ENCODING, CONTENT_RANGE, RANGE};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use roadstead_base::headers::loop_detection::{PassedClusters, passed_through};
+use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
+use roadstead_base::limits::concurrency::Requesters;
+use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_storage::parallel_ranges::{ByteStream, RangeSource};
+
+use super::blob_requests::parse_content_range;
+use super::deadline::Deadline;
+use super::headers::header;
+use super::send::{FinalHop, Purpose, UpstreamRequest};
+use crate::client::{Hop, UpstreamClient};
+use crate::error::UpstreamAnswer;
+use crate::health::by_source::Circuit;
+
+/// The label of these requests in metrics.
+const KIND: &str = "blob_range";
+
+/// The ranges of a blob at the server that sends it: the target of the registry's redirect, if there is one.
+pub struct BlobRanges {
+    pub client: Arc<UpstreamClient>,
+    pub view: Arc<UpstreamView>,
+    pub requesters: Requesters,
+    /// Those of the download: ranges are requested by tasks of their own.
+    pub passed_clusters: Option<PassedClusters>,
+    /// For the headers of each response.
+    pub timeout: Duration,
+    pub at: Box<FinalHop>,
+    /// Of the whole blob, in bytes.
+    pub size: u64,
+    /// Whether a range has been answered. A later refusal is more likely an expired signature than a lack of ranges.
+    pub has_worked: AtomicBool,
+}
+
+impl BlobRanges {
+    fn is_at_registry(&self) -> bool {
+        self.view.upstream.settings.url.is_origin_of(&self.at.chain.url)
+    }
+}
+
+#[async_trait]
+impl RangeSource<ExchangeError> for BlobRanges {
+    async fn open(&self, range: Range<u64>) -> Result<ByteStream<ExchangeError>, ExchangeError> {
+        let Self { client, view, at, .. } = self;
+        let count = |outcome| client.metrics.request(view.upstream.id, KIND, outcome);
+        let hop = Hop {
+            method: Method::GET,
+            url: &at.chain.url,
+            headers: headers(&range),
+            bulk: true,
+            referred_by: at.chain.referred_by,
+        };
+        let deadline = Deadline::of(&self.requesters, self.timeout);
+        let sent = Box::pin(client.send(view, hop, at.authorization.as_ref(), &deadline));
+        let response = match self.passed_clusters.clone() {
+            Some(clusters) => passed_through(clusters, sent).await,
+            None => sent.await,
+        };
+        let mut response = response.map_err(|fault| {
+            count(fault.exact_reason());
+            ExchangeError::Connection(fault.detail())
+        })?;
+        if self.is_at_registry() {
+            client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
+        }
+        if !is_range(&response, &range, self.size) {
+            let is_overloaded =
+                matches!(response.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+            if is_overloaded || response.status.is_success() || !self.has_worked.load(Ordering::Relaxed) {
+                client.avoid_ranges(view);
+            }
+            count("range_refused");
+            return Err(ExchangeError::Connection(format!(
+                "status {} instead of the requested range",
+                response.status
+            )));
+        }
+        self.has_worked.store(true, Ordering::Relaxed);
+        count("here");
+        client.counter(view, &self.requesters.initiator()).count_body(&mut response, Duration::ZERO);
+        Ok(response.body)
+    }
+
+    fn allows_parallel(&self) -> bool {
+        let Self { client, view, .. } = self;
+        let is_limit_near =
+            self.is_at_registry() && (client.is_rate_budget_low(view) || client.is_paused(view, Circuit::Blobs));
+        !is_limit_near && client.without_ranges.get(&view.source).is_none()
+    }
+}
+
+/// Reads one small range of a blob of `size` bytes from the registry. `None` after any failure. The bytes cannot be verified.
+pub async fn read(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    (repository, digest): (&RepositoryName, &Digest),
+    range: &Range<u64>,
+    size: u64,
+    deadline: &Deadline,
+) -> Option<Vec<u8>> {
+    if client.is_rate_budget_low(view) || client.without_ranges.get(&view.source).is_some() {
+        return None;
+    }
+    let mut request = UpstreamRequest::get(KIND, repository, format!("blobs/{digest}"), deadline);
+    request.purpose = Purpose::Probe;
+    request.headers = headers(range);
+    let UpstreamAnswer::Here(response) = request.send(client, view).await.ok()? else { return None };
+    if !is_range(&response, range, size) {
+        client.avoid_ranges(view);
+        return None;
+    }
+    let mut body = response.body;
+    let length = (range.end - range.start) as usize;
+    let mut bytes = Vec::with_capacity(length);
+    while bytes.len() <= length
+        && let Some(piece) = body.try_next().await.ok()?
+    {
+        bytes.extend_from_slice(&piece);
+    }
+    client.metrics.received(view.upstream.id, bytes.len() as u64);
+    (bytes.len() == length).then_some(bytes)
+}
+
+fn headers(range: &Range<u64>) -> HeaderMap {
+    let range = HeaderValue::try_from(format!("bytes={}-{}", range.start, range.end - 1))
+        .expect("numbers are valid in a header");
+    HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("identity")), (RANGE, range)])
+}
+
+fn is_range(response: &HttpResponse, range: &Range<u64>, size: u64) -> bool {
+    let stated = header(&response.headers, &CONTENT_RANGE).and_then(parse_content_range);
+    response.status == StatusCode::PARTIAL_CONTENT && stated == Some((range.start, Some(size)))
+}

@@ -1,0 +1,121 @@
+//! What the disk tier has, and what leaves it first: 2Q (Johnson and Shasha, 1994), by bytes.
+//!
+//! Objects that were used once take turns in a fifth of the space, and in what the others leave free. So one pass over a huge image
+//! evicts little. Uses are remembered beyond an eviction, so that a second one always makes room.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use roadstead_proto::cache::entry::ObjectKey;
+
+use crate::memory_use::caches::ChunkKey;
+
+/// The part of the space in which reused objects are safe from those that were used once, in percent.
+const REUSED_PERCENT: u64 = 80;
+const REMEMBERED_USES: usize = 50_000;
+/// Each file takes some 500 bytes of memory.
+const FILES_MAX: usize = 100_000;
+
+#[derive(Debug, Default)]
+struct Entry {
+    chunks: BTreeSet<u64>,
+    bytes: u64,
+    is_reused: bool,
+    position: u64,
+}
+
+/// Objects in the order of their last use.
+#[derive(Debug, Default)]
+struct Queue {
+    objects: BTreeMap<u64, ObjectKey>,
+    bytes: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Index {
+    entries: HashMap<ObjectKey, Entry>,
+    used_once: Queue,
+    reused: Queue,
+    /// Whether an object was used more than once.
+    uses: quick_cache::unsync::Cache<ObjectKey, bool>,
+    last_position: u64,
+}
+
+impl Index {
+    pub(super) fn new() -> Self {
+        let uses = quick_cache::unsync::Cache::new(REMEMBERED_USES);
+        Self { entries: HashMap::new(), used_once: Queue::default(), reused: Queue::default(), uses, last_position: 0 }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.used_once.bytes + self.reused.bytes
+    }
+
+    pub(super) fn contains(&self, chunk: &ChunkKey) -> bool {
+        self.entries.get(&chunk.object).is_some_and(|entry| entry.chunks.contains(&chunk.index))
+    }
+
+    pub(super) fn note_use(&mut self, object: &ObjectKey) {
+        let is_reused = self.uses.get(object).is_some();
+        self.uses.insert(*object, is_reused);
+        if self.entries.contains_key(object) {
+            self.add(*object, [], 0);
+        }
+    }
+
+    fn is_reused(&self, object: &ObjectKey) -> bool {
+        self.uses.peek(object) == Some(&true) || self.entries.get(object).is_some_and(|entry| entry.is_reused)
+    }
+
+    /// Adds a file of an earlier process. Its uses are unknown, and it must survive the first huge image.
+    pub(super) fn add_found(&mut self, object: ObjectKey, chunks: BTreeSet<u64>, bytes: u64) {
+        self.uses.insert(object, true);
+        self.add(object, chunks, bytes);
+    }
+
+    /// Adds chunks to an object, and moves it to the end of its queue.
+    pub(super) fn add(&mut self, object: ObjectKey, chunks: impl IntoIterator<Item = u64>, bytes: u64) {
+        let is_reused = self.is_reused(&object);
+        self.last_position += 1;
+        let mut entry = Entry { is_reused, position: self.last_position, ..self.take(&object).unwrap_or_default() };
+        entry.chunks.extend(chunks);
+        entry.bytes += bytes;
+        let queue = if is_reused { &mut self.reused } else { &mut self.used_once };
+        queue.objects.insert(entry.position, object);
+        queue.bytes += entry.bytes;
+        self.entries.insert(object, entry);
+    }
+
+    fn take(&mut self, object: &ObjectKey) -> Option<Entry> {
+        let entry = self.entries.remove(object)?;
+        let queue = if entry.is_reused { &mut self.reused } else { &mut self.used_once };
+        queue.objects.remove(&entry.position);
+        queue.bytes -= entry.bytes;
+        Some(entry)
+    }
+
+    pub(super) fn remove(&mut self, object: &ObjectKey) {
+        self.take(object);
+    }
+
+    /// Ends the reads of an object, whose file still takes its space. Returns whether it had chunks.
+    pub(super) fn forget_chunks(&mut self, object: &ObjectKey) -> bool {
+        self.entries.get_mut(object).is_some_and(|entry| !std::mem::take(&mut entry.chunks).is_empty())
+    }
+
+    /// Whether an object may grow by `bytes`. None evicts all others.
+    pub(super) fn admits(&self, object: &ObjectKey, bytes: u64, limit: u64) -> bool {
+        let of_reused = limit / 100 * REUSED_PERCENT;
+        let most = if self.is_reused(object) { of_reused } else { limit - of_reused.min(self.reused.bytes) };
+        self.entries.get(object).map_or(0, |entry| entry.bytes) + bytes <= most
+    }
+
+    /// The next object to evict, unless `bytes` more fit. It is not the one that grows.
+    pub(super) fn victim(&self, growing: Option<&ObjectKey>, bytes: u64, limit: u64) -> Option<ObjectKey> {
+        let is_full = self.bytes() + bytes > limit || self.entries.len() >= FILES_MAX;
+        let has_too_many_reused = self.reused.bytes > limit / 100 * REUSED_PERCENT
+            || self.reused.objects.len() > FILES_MAX / 100 * REUSED_PERCENT as usize;
+        let order = if has_too_many_reused { [&self.reused, &self.used_once] } else { [&self.used_once, &self.reused] };
+        let mut objects = order.into_iter().flat_map(|queue| queue.objects.values());
+        objects.find(|object| Some(*object) != growing).filter(|_| is_full).copied()
+    }
+}

@@ -1,0 +1,198 @@
+//! The files of the disk tier, and the space that they may take. Methods that return an I/O result block.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits::CHUNK_BYTES;
+use rustix::fs::{AtFlags, CWD};
+
+use super::eviction_order::Index;
+use super::file::{self, BlockTags};
+use crate::checksums::{BLOCK_BYTES, ChecksumKey};
+use crate::config::DiskConfig;
+use crate::free_space::{FreeSpaceFloor, volume_of};
+use crate::key;
+use crate::memory_use::buffer_pool::Pool;
+use crate::memory_use::caches::{Chunk, ChunkKey};
+use crate::metrics::{DiskEvent, DiskMetrics};
+
+/// What the tier takes of the space that other files leave, in percent. Running downloads need the rest.
+const DEFAULT_PERCENT: u64 = 50;
+/// The same if a size is configured.
+const MOST_PERCENT: u64 = 80;
+
+#[derive(Debug)]
+pub(super) struct Folder {
+    pub(super) config: DiskConfig,
+    pub(super) metrics: DiskMetrics,
+    floor: FreeSpaceFloor,
+    key: ChecksumKey,
+    index: Mutex<Index>,
+    /// In bytes, at the last change.
+    limit: AtomicU64,
+    pool: Arc<Pool>,
+}
+
+/// The space for `bytes` of content, in whole blocks of a file system.
+fn space(bytes: u64) -> u64 {
+    file::length(bytes).next_multiple_of(4096)
+}
+
+impl Folder {
+    pub(super) fn new(config: DiskConfig, floor: FreeSpaceFloor, key: ChecksumKey, metrics: DiskMetrics) -> Self {
+        Self {
+            config,
+            metrics,
+            floor,
+            key,
+            index: Mutex::new(Index::new()),
+            limit: AtomicU64::new(0),
+            pool: Arc::default(),
+        }
+    }
+
+    /// Never locked while the disk is used.
+    pub(super) fn index(&self) -> MutexGuard<'_, Index> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn usage(&self) -> (u64, u64) {
+        (self.index().bytes(), self.limit.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn tags(&self, digest: Digest, start: u64) -> BlockTags {
+        BlockTags::new(&self.key.disk_tier, digest, start)
+    }
+
+    fn path(&self, object: &ObjectKey) -> PathBuf {
+        self.config.path.join(key::object_path(object).as_ref().replace('/', "-"))
+    }
+
+    /// A function that reads and verifies the blocks of `range`.
+    pub(super) fn reader(
+        &self,
+        object: ObjectKey,
+        size: u64,
+        range: Range<u64>,
+    ) -> impl FnOnce() -> io::Result<Vec<Bytes>> + use<> {
+        let path = self.path(&object);
+        let tags = self.tags(object.digest, range.start);
+        let pool = Arc::clone(&self.pool);
+        // Allocated on this thread: allocators keep memory for each thread.
+        let mut blocks: Vec<_> =
+            range.step_by(BLOCK_BYTES as usize).map(|at| pool.take(BLOCK_BYTES.min(size - at) as usize)).collect();
+        move || {
+            tags.read(&File::open(path)?, size, &mut blocks)?;
+            Ok(blocks.into_iter().map(|block| pool.share(block)).collect())
+        }
+    }
+
+    /// Adds the files of earlier processes to the index, in the order in which they were written.
+    pub(super) fn list_files(&self) -> io::Result<()> {
+        self.update_limit()?;
+        let mut found = Vec::new();
+        for entry in fs::read_dir(&self.config.path)?.flatten() {
+            let name = entry.file_name().to_string_lossy().replacen('-', "/", 1);
+            if let Some((object, _)) = key::parse(&name.into())
+                && let Ok(metadata) = entry.metadata()
+                && metadata.is_file()
+            {
+                found.push((metadata.modified()?, object, metadata.len()));
+            }
+        }
+        found.sort_unstable();
+        for (_, object, length) in found {
+            match File::open(self.path(&object)).and_then(|opened| file::written_chunks(&opened)) {
+                Ok(chunks) if !chunks.is_empty() => {
+                    let bytes = space(length.min(chunks.len() as u64 * CHUNK_BYTES));
+                    self.index().add_found(object, chunks, bytes);
+                }
+                _ => self.remove(&object)?,
+            }
+        }
+        self.evict(None, 0, self.update_limit()?)
+    }
+
+    pub(super) fn write_chunk(&self, ChunkKey { object, index }: ChunkKey, size: u64, chunk: &Chunk) -> io::Result<()> {
+        if !self.make_room(&object, space(chunk.len() as u64))? {
+            return Ok(());
+        }
+        let write = || {
+            let opened = File::options().create(true).truncate(false).write(true).open(self.path(&object))?;
+            self.floor.admit(&opened, chunk.len() as u64)?;
+            opened.set_len(file::length(size))?;
+            let mut tags = self.tags(object.digest, index * CHUNK_BYTES);
+            for block in chunk.blocks() {
+                opened.write_all_at(block, tags.end)?;
+                tags.update(block);
+            }
+            tags.write(&opened, size)
+        };
+        write().inspect_err(|_| drop(self.remove(&object)))?;
+        self.index().add(object, [index], space(chunk.len() as u64));
+        Ok(())
+    }
+
+    /// Gives a name to a file that was opened with `O_TMPFILE`, as open(2) describes it.
+    pub(super) fn link(&self, object: ObjectKey, unnamed: &File, tags: BlockTags) -> io::Result<()> {
+        let size = tags.end;
+        self.remove(&object)?;
+        if self.make_room(&object, space(size))? {
+            tags.write(unnamed, size)?;
+            let descriptor = format!("/proc/self/fd/{}", unnamed.as_raw_fd());
+            rustix::fs::linkat(CWD, descriptor, CWD, self.path(&object), AtFlags::SYMLINK_FOLLOW)?;
+            self.index().add(object, 0..size.div_ceil(CHUNK_BYTES), space(size));
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove(&self, object: &ObjectKey) -> io::Result<()> {
+        self.index().remove(object);
+        fs::remove_file(self.path(object))
+            .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    }
+
+    /// Returns whether an object may grow by `bytes`.
+    fn make_room(&self, object: &ObjectKey, bytes: u64) -> io::Result<bool> {
+        let limit = self.update_limit()?;
+        let is_admitted = self.index().admits(object, bytes, limit);
+        if is_admitted {
+            self.evict(Some(object), bytes, limit)?;
+        } else {
+            self.metrics.count(DiskEvent::NotKept);
+            // Other files may have taken space.
+            self.evict(None, 0, limit)?;
+        }
+        Ok(is_admitted)
+    }
+
+    fn evict(&self, growing: Option<&ObjectKey>, bytes: u64, limit: u64) -> io::Result<()> {
+        loop {
+            let Some(victim) = self.index().victim(growing, bytes, limit) else { return Ok(()) };
+            self.remove(&victim)?;
+            self.metrics.count(DiskEvent::Evicted);
+        }
+    }
+
+    /// Also creates the folder, which may be deleted at any time.
+    fn update_limit(&self) -> io::Result<u64> {
+        if !self.config.path.is_dir() {
+            *self.index() = Index::new();
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.config.path)?;
+        }
+        let free = volume_of(&self.config.path)?.free;
+        let percent = (free + self.index().bytes()).saturating_sub(self.floor.0) / 100;
+        let limit = self.config.max_bytes.map_or(percent * DEFAULT_PERCENT, |most| most.min(percent * MOST_PERCENT));
+        self.limit.store(limit, Ordering::Relaxed);
+        Ok(limit)
+    }
+}

@@ -1,0 +1,254 @@
+//! Copies of a bucket's objects on the disk of this gateway.
+//!
+//! The tier is disposable: none of its errors reaches a reader, who gets the bytes from the bucket instead. So nothing is synced,
+//! and [a file](mod@file) proves its own content. One task changes the files, and no reader waits for it.
+
+mod eviction_order;
+mod file;
+mod folder;
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::FusedFuture as _;
+use opentelemetry::metrics::Meter;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits::CHUNK_BYTES;
+use roadstead_proto::offload::offload;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+pub use self::file::BlockTags;
+use self::folder::Folder;
+use crate::checksums::{BLOCK_BYTES, ChecksumKeys};
+use crate::config::DiskConfig;
+use crate::error::StorageError;
+use crate::free_space::FreeSpaceFloor;
+use crate::memory_use::caches::{Chunk, ChunkKey, into_blocks};
+use crate::memory_use::read_budget::ReadBudget;
+use crate::metrics::{DiskEvent, DiskMetrics};
+
+/// After this time, a read is also sent to the bucket, which takes about half as long for a chunk.
+const SLOW_READ: Duration = Duration::from_millis(250);
+/// How long the disk is not read after the bucket was faster.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Concurrent reads. A disk that hangs keeps a thread and a chunk for each.
+const READS_MAX: usize = 8;
+/// Memory for chunks that wait to be written. Further ones are not kept.
+const UNWRITTEN_BYTES_MAX: u64 = 64 * 1024 * 1024;
+const QUEUED_CHANGES_MAX: usize = 4096;
+/// How long a start waits for the list of the files. Later ones are used as they are found.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A change of the files. Blocks.
+type Change = Box<dyn FnOnce(&Folder) -> io::Result<()> + Send>;
+
+/// See the module documentation.
+#[derive(Debug)]
+pub struct DiskTier {
+    folder: Arc<Folder>,
+    changes: mpsc::Sender<Change>,
+    /// Chunks that wait to be written are read from here.
+    unwritten: Mutex<HashMap<ChunkKey, Arc<Chunk>>>,
+    unwritten_memory: ReadBudget,
+    reads: Arc<Semaphore>,
+    paused_until: Mutex<Instant>,
+}
+
+/// A poisoned lock stays usable: every critical section makes one change.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl DiskTier {
+    /// Opens the tier with the files of earlier processes. A folder that cannot be used is only logged.
+    pub async fn open(config: &DiskConfig, floor: FreeSpaceFloor, keys: &ChecksumKeys, meter: &Meter) -> Arc<Self> {
+        let folder = Arc::new(Folder::new(config.clone(), floor, keys.current(), DiskMetrics::new(meter)));
+        let (changes, queue) = mpsc::channel(QUEUED_CHANGES_MAX);
+        tokio::spawn(apply_changes(Arc::clone(&folder), queue));
+        let tier = Arc::new(Self {
+            folder,
+            changes,
+            unwritten: Mutex::default(),
+            unwritten_memory: ReadBudget::new(UNWRITTEN_BYTES_MAX),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            paused_until: Mutex::new(Instant::now()),
+        });
+        tier.queue(Folder::list_files);
+        let _ = timeout(LISTING_TIMEOUT, tier.settled()).await;
+        tier
+    }
+
+    fn queue(&self, change: impl FnOnce(&Folder) -> io::Result<()> + Send + 'static) -> bool {
+        self.changes.try_send(Box::new(change)).is_ok()
+    }
+
+    /// Waits until the changes so far are applied.
+    pub async fn settled(&self) {
+        let (sender, applied) = oneshot::channel::<()>();
+        self.queue(|_| {
+            drop(sender);
+            Ok(())
+        });
+        let _ = applied.await;
+    }
+
+    /// The bytes that the tier takes, and those that it may take.
+    pub fn usage(&self) -> (u64, u64) {
+        self.folder.usage()
+    }
+
+    /// Counts a use of an object, also if the tier does not have it.
+    pub fn note_use(&self, object: &ObjectKey) {
+        self.folder.index().note_use(object);
+    }
+
+    /// Whether the next read of this chunk goes to the disk.
+    pub(crate) fn serves(&self, chunk: &ChunkKey) -> bool {
+        !self.is_paused() && self.folder.index().contains(chunk)
+    }
+
+    /// Whether further reads of an object's chunk would go to the disk once it was loaded.
+    pub(crate) fn would_keep(&self, object: &ObjectKey) -> bool {
+        let (_, limit) = self.usage();
+        let keeps_up = self.unwritten_memory.used() + CHUNK_BYTES <= UNWRITTEN_BYTES_MAX;
+        keeps_up && !self.is_paused() && self.folder.index().admits(object, 2 * CHUNK_BYTES, limit)
+    }
+
+    fn is_paused(&self) -> bool {
+        Instant::now() < *lock(&self.paused_until)
+    }
+
+    /// Reads whole blocks of one chunk: from the disk, or by `from_bucket` if the disk lacks them, fails or is slower.
+    pub(crate) async fn read_or(
+        &self,
+        object: ObjectKey,
+        size: u64,
+        range: Range<u64>,
+        from_bucket: impl Future<Output = Result<Vec<Bytes>, StorageError>>,
+    ) -> Result<Vec<Bytes>, StorageError> {
+        let key = ChunkKey { object, index: range.start / CHUNK_BYTES };
+        if let Some(chunk) = lock(&self.unwritten).get(&key)
+            && range.end <= key.index * CHUNK_BYTES + chunk.len() as u64
+        {
+            return Ok(range.step_by(BLOCK_BYTES as usize).map(|at| chunk.block(at % CHUNK_BYTES).0).collect());
+        }
+        if !self.serves(&key) {
+            self.folder.metrics.count(DiskEvent::Miss);
+            return from_bucket.await;
+        }
+        let mut from_disk = std::pin::pin!(self.read(object, size, range).fuse());
+        match timeout(SLOW_READ, &mut from_disk).await {
+            Ok(Some(blocks)) => Ok(blocks),
+            Ok(None) => from_bucket.await,
+            Err(_) => tokio::select! {
+                biased;
+                Some(blocks) = &mut from_disk => Ok(blocks),
+                blocks = from_bucket => match blocks {
+                    Ok(blocks) => {
+                        self.folder.metrics.count(DiskEvent::Slow);
+                        *lock(&self.paused_until) = Instant::now() + PAUSE;
+                        Ok(blocks)
+                    }
+                    Err(error) if from_disk.is_terminated() => Err(error),
+                    Err(error) => timeout(PAUSE, from_disk).await.ok().flatten().ok_or(error),
+                },
+            },
+        }
+    }
+
+    async fn read(&self, object: ObjectKey, size: u64, range: Range<u64>) -> Option<Vec<Bytes>> {
+        let slot = Arc::clone(&self.reads).acquire_owned().await.ok()?;
+        let read = self.folder.reader(object, size, range);
+        let blocks = offload(move || (read(), slot).0).await.ok()?;
+        match blocks {
+            Ok(blocks) => {
+                self.folder.metrics.count(DiskEvent::Hit);
+                Some(blocks)
+            }
+            Err(error) => {
+                // Otherwise it was evicted meanwhile, or another reader has found the same.
+                if self.remove(object) {
+                    self.folder.metrics.count(DiskEvent::Damaged);
+                    tracing::warn!(%object, %error, "a file of the disk tier cannot be used: the object is read from the bucket");
+                }
+                None
+            }
+        }
+    }
+
+    /// Keeps a verified chunk of an object of `size` bytes, if the disk keeps up and has room.
+    pub(crate) fn keep_chunk(self: &Arc<Self>, key: ChunkKey, size: u64, chunk: &Arc<Chunk>) {
+        let mut unwritten = lock(&self.unwritten);
+        if unwritten.contains_key(&key) || self.folder.index().contains(&key) {
+            return;
+        }
+        let is_queued = self.unwritten_memory.try_take(chunk.len() as u64).is_some_and(|memory| {
+            let tier = Arc::clone(self);
+            let chunk = Arc::clone(chunk);
+            self.queue(move |folder| {
+                let written = folder.write_chunk(key, size, &chunk);
+                lock(&tier.unwritten).remove(&key);
+                drop(memory);
+                written
+            })
+        });
+        if is_queued {
+            unwritten.insert(key, Arc::clone(chunk));
+        } else {
+            self.folder.metrics.count(DiskEvent::NotKept);
+        }
+    }
+
+    /// Keeps a verified download of at most one chunk.
+    pub fn keep_bytes(self: &Arc<Self>, object: ObjectKey, pieces: Vec<Bytes>) {
+        let chunk = Arc::new(Chunk::new(into_blocks(pieces)));
+        let size = chunk.len() as u64;
+        if (1..=CHUNK_BYTES).contains(&size) {
+            self.keep_chunk(ChunkKey { object, index: 0 }, size, &chunk);
+        }
+    }
+
+    /// What a download has to pass its bytes through, so that its file can be kept.
+    pub fn tags_for(&self, digest: Digest) -> BlockTags {
+        self.folder.tags(digest, 0)
+    }
+
+    /// Keeps the unnamed file of a verified download, without copying it. It has to be on the file system of the tier.
+    pub fn keep_file(&self, object: ObjectKey, file: Arc<File>, tags: BlockTags) {
+        self.queue(move |folder| folder.link(object, &file, tags));
+    }
+
+    /// Removes the copy of an object, without waiting for the disk. Returns whether there was one.
+    pub fn remove(&self, object: ObjectKey) -> bool {
+        let mut unwritten = lock(&self.unwritten);
+        let before = unwritten.len();
+        unwritten.retain(|key, _| key.object != object);
+        let had_copy = self.folder.index().forget_chunks(&object) || unwritten.len() < before;
+        had_copy && self.queue(move |folder| folder.remove(&object))
+    }
+}
+
+async fn apply_changes(folder: Arc<Folder>, mut queue: mpsc::Receiver<Change>) {
+    const LOGGED_EVERY: Duration = Duration::from_secs(600);
+    let mut logged_at: Option<Instant> = None;
+    while let Some(change) = queue.recv().await {
+        let changed = Arc::clone(&folder);
+        if let Ok(Err(error)) = offload(move || change(&changed)).await {
+            folder.metrics.count(DiskEvent::WriteFailed);
+            if logged_at.is_none_or(|at| at.elapsed() >= LOGGED_EVERY) {
+                logged_at = Some(Instant::now());
+                let path = folder.config.path.display();
+                tracing::warn!(%path, %error, "the disk tier cannot be written: more is read from the bucket");
+            }
+        }
+        folder.metrics.set_usage(folder.usage());
+    }
+}
