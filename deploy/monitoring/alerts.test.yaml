@@ -102,6 +102,15 @@ tests:
         eval_time: 1m
         exp_samples: [{ labels: '{alertname="RoadsteadCredentialsRefused", severity="warning", group="a", upstream="hub"}', value: 1 }]
 
+  - name: RoadsteadCredentialsNotRenewed
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_upstream_renewal_failing{group="a", upstream="hub", instance="g"}', values: 1x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="RoadsteadCredentialsNotRenewed", severity="warning", group="a", upstream="hub"}', value: 1 }]
+
   - name: RoadsteadRateLimit
     interval: 1m
     input_series:
@@ -201,6 +210,7 @@ tests:
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="rare", le="+Inf"}', values: 0+0.5x60 }
       - { series: 'roadstead_upstream_headers_seconds_count{group="a", upstream="rare"}', values: 0+0.5x60 }
       - { series: 'roadstead_upstream_credentials_refused{group="a", upstream="hub"}', values: 0x60 }
+      - { series: 'roadstead_upstream_renewal_failing{group="a", upstream="hub"}', values: 0x9 1x2 0x50 }
       - { series: 'roadstead_upstream_rate_remaining{group="a", upstream="hub"}', values: 11x60 }
       - { series: 'roadstead_upstream_rate_limit{group="a", upstream="hub"}', values: 100x60 }
       - { series: 'roadstead_wrong_clocks{instance="g"}', values: 0x9 1x2 0x50 }

@@ -83,6 +83,13 @@ groups:
         annotations:
           summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} refuses its stored credentials"
           runbook: docs/operators/runbook.md#roadsteadcredentialsrefused
+      - alert: RoadsteadCredentialsNotRenewed
+        expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_renewal_failing) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} gets no new password from its cloud or its file"
+          runbook: docs/operators/runbook.md#roadsteadcredentialsnotrenewed
       - alert: RoadsteadRateLimit
         expr: roadstead_upstream_rate_remaining < 0.1 * roadstead_upstream_rate_limit
         for: 10m

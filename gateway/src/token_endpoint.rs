@@ -104,7 +104,8 @@ impl TokenEndpoint {
             Ok(response) => return response,
             Err(reason) => reason,
         };
-        let address = request.scopes.iter().next();
+        let address = request.scopes.iter().next().map(|address| self.snapshots.current().prefixes.locate(address));
+        let address = address.as_ref();
         let of_story = StoryRequest {
             id: id.clone(),
             client,
@@ -194,8 +195,14 @@ impl TokenEndpoint {
                 (principal.subject(), principal.admission(), principal.name().name, principal.ends_at())
             }
         };
+        // Only the pull shows whether the first segment of a name is a prefix.
+        let addresses = request.scopes.iter().flat_map(|address| {
+            [address.clone()]
+                .into_iter()
+                .chain(Some(snapshot.prefixes.locate(address)).filter(|other| other != address))
+        });
         let scopes =
-            request.scopes.clone().filter(|address| self.may_pull(&snapshot, &principal, address, anonymous_pull));
+            addresses.filter(|address| self.may_pull(&snapshot, &principal, address, anonymous_pull)).collect();
         let grant = JwtGrant { subject, admission, name: name.to_owned(), scopes: Some(scopes) };
         let lifetime = jwt::lifetime(limits::JWT_LIFETIME, ends_at, now);
         let token = jwt::issue(&snapshot.signing, &grant, lifetime, now);
@@ -222,9 +229,9 @@ impl TokenEndpoint {
 
     /// Whether the request names images, and anonymous clients may pull all of them.
     fn are_open(&self, snapshot: &Snapshot, scopes: &Scopes, anonymous_pull: bool) -> bool {
-        let mut addresses = scopes.iter().peekable();
+        let mut addresses = scopes.iter().map(|address| snapshot.prefixes.locate(address)).peekable();
         addresses.peek().is_some()
-            && addresses.all(|address| self.may_pull(snapshot, &Principal::Anonymous, address, anonymous_pull))
+            && addresses.all(|address| self.may_pull(snapshot, &Principal::Anonymous, &address, anonymous_pull))
     }
 
     /// Whether a scope is granted. A registry that does not exist and one of another group give the same result.

@@ -57,6 +57,25 @@ pub struct Registry {
     pub updated_at: u64,
     #[prost(message, optional, tag = "9")]
     pub warm_up: ::core::option::Option<WarmUp>,
+    #[prost(string, optional, tag = "10")]
+    pub prefix: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "11")]
+    pub chosen_prefix: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "12")]
+    pub official_images: bool,
+}
+/// A prefix that a registry has, or has had.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixClaim {
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub group_path: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub registry: u64,
+    /// a revision
+    #[prost(uint64, tag = "4")]
+    pub since: u64,
 }
 /// Images that are downloaded regularly, before a client pulls them. The management API checks the values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -167,6 +186,14 @@ pub struct UpstreamSettings {
     pub counterparts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "17")]
     pub token_host: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "18")]
+    pub host_only: bool,
+    #[prost(enumeration = "AuthMethod", tag = "19")]
+    pub auth_method: i32,
+    #[prost(string, tag = "20")]
+    pub auth_as: ::prost::alloc::string::String,
+    #[prost(string, tag = "21")]
+    pub auth_file: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Upstream {
@@ -724,6 +751,41 @@ impl Effect {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum AuthMethod {
+    Password = 0,
+    File = 1,
+    Aws = 2,
+    Google = 3,
+    Azure = 4,
+}
+impl AuthMethod {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Password => "AUTH_METHOD_PASSWORD",
+            Self::File => "AUTH_METHOD_FILE",
+            Self::Aws => "AUTH_METHOD_AWS",
+            Self::Google => "AUTH_METHOD_GOOGLE",
+            Self::Azure => "AUTH_METHOD_AZURE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "AUTH_METHOD_PASSWORD" => Some(Self::Password),
+            "AUTH_METHOD_FILE" => Some(Self::File),
+            "AUTH_METHOD_AWS" => Some(Self::Aws),
+            "AUTH_METHOD_GOOGLE" => Some(Self::Google),
+            "AUTH_METHOD_AZURE" => Some(Self::Azure),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum Role {
     Reader = 0,
     Maintainer = 1,
@@ -1049,7 +1111,7 @@ pub struct Proposal {
     pub open_shared_upstreams: bool,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -1165,6 +1227,8 @@ pub mod proposal {
         CreateUnlinkedUpstream(super::CreateUnlinkedUpstream),
         #[prost(message, tag = "55")]
         ReplaceLinks(super::ReplaceLinks),
+        #[prost(message, tag = "58")]
+        ReleasePrefix(super::ReleasePrefix),
     }
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
@@ -1252,6 +1316,16 @@ pub struct UpdateRegistry {
     pub anonymous_pull: ::core::option::Option<bool>,
     #[prost(message, optional, tag = "5")]
     pub warm_up: ::core::option::Option<NewWarmUp>,
+    /// empty: it follows from the name
+    #[prost(string, optional, tag = "6")]
+    pub prefix: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "7")]
+    pub official_images: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleasePrefix {
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewWarmUp {
@@ -1989,6 +2063,8 @@ pub struct Configuration {
     pub claim_rules: ::prost::alloc::vec::Vec<ClaimRule>,
     #[prost(message, optional, tag = "11")]
     pub gitlab: ::core::option::Option<GitLabInstance>,
+    #[prost(message, repeated, tag = "12")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixClaim>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagQuery {
@@ -2551,6 +2627,8 @@ pub mod refusal {
         HasJobRules = 35,
         OpensSharedUpstream = 36,
         OpenElsewhere = 37,
+        PrefixInUse = 38,
+        PrefixReserved = 39,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2597,6 +2675,8 @@ pub mod refusal {
                 Self::HasJobRules => "KIND_HAS_JOB_RULES",
                 Self::OpensSharedUpstream => "KIND_OPENS_SHARED_UPSTREAM",
                 Self::OpenElsewhere => "KIND_OPEN_ELSEWHERE",
+                Self::PrefixInUse => "KIND_PREFIX_IN_USE",
+                Self::PrefixReserved => "KIND_PREFIX_RESERVED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2642,6 +2722,8 @@ pub mod refusal {
                 "KIND_HAS_JOB_RULES" => Some(Self::HasJobRules),
                 "KIND_OPENS_SHARED_UPSTREAM" => Some(Self::OpensSharedUpstream),
                 "KIND_OPEN_ELSEWHERE" => Some(Self::OpenElsewhere),
+                "KIND_PREFIX_IN_USE" => Some(Self::PrefixInUse),
+                "KIND_PREFIX_RESERVED" => Some(Self::PrefixReserved),
                 _ => None,
             }
         }

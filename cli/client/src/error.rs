@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use roadstead_cli_common::api::ApiError;
 use roadstead_cli_common::connection::ServerAccessError;
 use roadstead_cli_common::exit::OutputError;
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
 use crate::password;
@@ -24,6 +25,10 @@ pub enum PlanError {
     /// User name or password is missing.
     #[error("only {0} is given; set both a user name and a password")]
     IncompleteCredentials(&'static str),
+    #[error(
+        "`{0}` needs a URL after it, such as {1}; `roadstead upstream add --help` lists the registries that need none"
+    )]
+    NoUpstreamUrl(String, &'static str),
     #[error("cannot read the certificate authorities from {}", path.display())]
     Authorities { path: PathBuf, source: std::io::Error },
     #[error("cannot read standard input")]
@@ -77,8 +82,15 @@ pub enum ClientError {
     NoUsername(String),
     #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
     NoImage(String),
-    #[error("no upstream of the registry stands for {0}; add one, or mark a mirror of it with `--stands-for {word}`", word = shell_word(.0))]
-    UnknownHost(String),
+    #[error("{}", roadstead_api::unknown_host(.0, *.1))]
+    UnknownHost(Namespace, u64),
+    #[error(
+        "the group has this upstream as `{0}`, with other settings ({1}); change them with `roadstead upstream update`, or use it as \
+         it is with `roadstead upstream link {word}`", word = shell_word(.0)
+    )]
+    DuplicateUpstream(String, String),
+    #[error("{0} answers only with an account; add --username and --password-file")]
+    NeedsAccount(&'static str),
     #[error("not cached: {0}; `roadstead cache list` shows what is")]
     NotCached(String),
     #[error("not cached at the upstreams of the token's group: {0}")]

@@ -4,6 +4,7 @@ use std::fmt;
 
 use roadstead_api::{FullRegistry, v1};
 use roadstead_cli_common::api::{Api, Received};
+use roadstead_proto::image::reference::ImageReference;
 
 use crate::error::{ClientError, FindError};
 pub(super) use crate::names::Named;
@@ -60,6 +61,46 @@ pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<F
     let all = api.list("find a registry", v1::LIST_REGISTRIES.unfiltered()).await?;
     let index = default_position(&all, &Names::of_groups(api).await?)?;
     Ok(all.take(index))
+}
+
+/// Reads the prefixes of registries in the names of images.
+pub(super) struct ImageNames<'a> {
+    api: &'a Api,
+    pub(super) registries: Vec<FullRegistry>,
+}
+
+impl<'a> ImageNames<'a> {
+    pub(super) async fn load(api: &'a Api) -> Result<Self, ClientError> {
+        Ok(Self { api, registries: api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value() })
+    }
+
+    /// The image with the registry of its prefix. A host that no registry mirrors may be another name of the server.
+    pub(super) fn parse(&self, text: &str) -> Option<ImageReference> {
+        let image: ImageReference = self.api.without_own_host(text).parse().ok()?;
+        let mut mirrored = self.registries.iter().flat_map(|registry| &registry.mirrors);
+        let may_be_own = image.namespace.as_ref().is_none_or(|host| mirrored.all(|other| other != host.as_str()));
+        let registry_of = |prefix: &str| FullRegistry::with_prefix(&self.registries, prefix).filter(|_| may_be_own);
+        Some(image.with_prefix(registry_of).unwrap_or(image))
+    }
+
+    /// The registry that is `selected`, else that of the first name with a prefix; and the names as that registry reads them.
+    pub(super) async fn in_registry(
+        &self,
+        selected: Option<String>,
+        names: &[String],
+    ) -> Result<(Received<FullRegistry>, Vec<String>), ClientError> {
+        let of_name = || names.iter().find_map(|name| Some(self.parse(name)?.registry?.to_string()));
+        let registry = registry(self.api, selected.or_else(of_name).as_deref()).await?;
+        let below = |name: &String| match self.parse(name) {
+            Some(image) if image.registry.is_some_and(|id| id.0 == registry.id()) => {
+                ImageReference { registry: None, ..image }.to_string()
+            }
+            Some(image) if image.registry.is_some() => image.to_string(),
+            _ => self.api.without_own_host(name).to_owned(),
+        };
+        let names = names.iter().map(below).collect();
+        Ok((registry, names))
+    }
 }
 
 fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize, FindError> {

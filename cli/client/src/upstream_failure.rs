@@ -13,6 +13,8 @@ pub(super) fn sentence(name: &str, failure: &UpstreamFailure) -> String {
             "a maintainer of its group stores new ones with `roadstead upstream update {} --password-file FILE`",
             shell_word(name)
         )
+    } else if failure.is_of_renewal() {
+        "cached images are still served; correct its keys, its role or its file, and the gateway tries again".to_owned()
     } else {
         format!(
             "the next pull that works ends this; `roadstead upstream test {}` shows an admin the cause",

@@ -19,6 +19,7 @@ pub struct OrderedUpstream<'a> {
     pub name: &'a str,
     pub url: UpstreamUrl,
     pub has_credentials: bool,
+    /// Also if it is asked only under its host.
     pub owns_names: bool,
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use roadstead_api::schema::without_unknown_keys;
 use roadstead_api::spec::{Field, FieldKind, upstream_settings};
-use roadstead_api::{Rule, UpstreamSpec};
+use roadstead_api::{KnownRegistry, Rule, UpstreamSpec};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
 use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
@@ -169,6 +169,13 @@ impl<'de> DeserializeSeed<'de> for ValueOf {
         }
         UpstreamSpec::from_values(Map::from_iter([(self.0.name.clone(), value)])).map_err(D::Error::custom)?;
         Ok(written)
+    }
+}
+
+impl From<&KnownRegistry> for UpstreamTable {
+    fn from(known: &KnownRegistry) -> Self {
+        let settings = known.host_only.then(|| ("host_only".to_owned(), true.into())).into_iter().collect();
+        Self { name: known.name.to_owned(), url: known.url.to_owned(), settings, ..Self::default() }
     }
 }
 

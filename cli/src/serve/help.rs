@@ -4,10 +4,10 @@ pub(crate) const LONG_ABOUT: &str = "\
 Serve pulls: gateway, metadata and blobs in one process.
 
 The first start creates group `default` (1) and registry 1 with the upstreams of --upstream or [[upstream]], or with Docker Hub,
-MCR and Quay. After that, the stored configuration applies: if later starts configure other upstreams, Roadstead prints a warning
+MCR, Quay, GHCR and registry.k8s.io. After that, the stored configuration applies: if later starts configure other upstreams, Roadstead prints a warning
 and ignores them.
 
-Clients pull from <listen>/virtual_registries/container/1/<repository>. If --listen is a loopback address, pulls need no token.
+Clients pull from <listen>/all/<image>. If --listen is a loopback address, pulls need no token.
 On other addresses, and with --public-url or --trusted-proxy, they need a token, such as the admin token: `docker login` with any
 user name and the token as password.
 

@@ -64,8 +64,8 @@ fn deviations(settings: &Settings) -> Vec<String> {
     deviations.extend(dependency_confusion::warnings(settings.upstreams.iter().map(|upstream| OrderedUpstream {
         name: &upstream.settings.name,
         url: upstream.settings.url.clone(),
-        has_credentials: upstream.credentials.is_some(),
-        owns_names: !upstream.settings.owns.patterns().is_empty(),
+        has_credentials: upstream.credentials.is_some() || upstream.settings.has_account(),
+        owns_names: upstream.settings.host_only || !upstream.settings.owns.patterns().is_empty(),
     })));
     for network in settings.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {
         deviations.push(format!(

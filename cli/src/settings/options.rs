@@ -150,7 +150,7 @@ pub(crate) struct PullOptions {
     pub(crate) requests_per_client: usize,
 
     /// Upstream, such as `quay=https://quay.io`. May be repeated; they are asked in this order. Replaces the `[[upstream]]` list of
-    /// the configuration file. Applies on the first start only [default: Docker Hub, MCR and Quay]
+    /// the configuration file. Applies on the first start only [default: Docker Hub, MCR, Quay, GHCR and registry.k8s.io]
     #[arg(long = "upstream", value_name = "NAME=URL")]
     #[serde(rename = "upstream")]
     pub(crate) upstreams: Vec<UpstreamTable>,

@@ -92,7 +92,7 @@ fn uncommented(example: &str) -> Table {
 fn the_examples_show_every_key_of_a_list() {
     for example in [SERVE, GATEWAY] {
         let table = uncommented(example);
-        for (list, keys) in [("upstream", 17), ("upstream_connection", 6)] {
+        for (list, keys) in [("upstream", 21), ("upstream_connection", 6)] {
             let first = table[list].as_array().unwrap()[0].as_table().unwrap();
             assert_eq!(first.len(), keys, "{first:?}");
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use roadstead_api::spec::{self, FieldError};
+use roadstead_api::{KNOWN_REGISTRIES, check_auth};
 use roadstead_cli_common::own_secrets;
 use roadstead_cli_common::upstream_table::{InvalidPassword, InvalidSetting, UpstreamTable, parse_password};
 use roadstead_proto::configuration::secret::Secret;
@@ -13,8 +14,9 @@ use roadstead_proto::limits;
 use super::secret_reference::{SecretError, SecretReference, Variable};
 
 /// The upstreams if none is configured, in lookup order.
-pub(crate) const DEFAULTS: [&str; 3] =
-    ["docker-hub=https://registry-1.docker.io", "mcr=https://mcr.microsoft.com", "quay=https://quay.io"];
+pub(crate) fn defaults() -> Vec<UpstreamTable> {
+    KNOWN_REGISTRIES.iter().filter(|known| !known.is_cloud() && !known.hardened).map(UpstreamTable::from).collect()
+}
 
 /// An upstream of the first start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,7 +120,9 @@ fn resolve_one(
     spec.common.connection.username.clone_from(&table.username);
     let mut settings = UpstreamSettings { validity, ..UpstreamSettings::new(&*name, url) };
     // The operator who starts the server has the rights of an admin.
-    spec.apply(&mut settings, Role::Admin).map_err(|reason| UpstreamError::Field { name, reason })?;
+    spec.apply(&mut settings, Role::Admin)
+        .and_then(|()| check_auth(None, &settings, Role::Admin))
+        .map_err(|reason| UpstreamError::Field { name, reason })?;
     Ok(InitialUpstream { settings, credentials })
 }
 

@@ -27,10 +27,11 @@ fn flags_keep_their_order_and_take_the_common_validity() {
 
 #[test]
 fn the_default_upstreams_are_valid() {
-    let upstreams = flags(&DEFAULTS).unwrap();
+    let upstreams = resolve(&defaults(), DAY, &|_| None).unwrap();
     let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
-    assert_eq!(names, ["docker-hub", "mcr", "quay"]);
+    assert_eq!(names, ["docker-hub", "mcr", "quay", "ghcr", "kubernetes"]);
     assert!(upstreams[0].settings.url.is_docker_hub());
+    assert_eq!(upstreams.iter().position(|upstream| upstream.settings.host_only), Some(3));
 }
 
 #[test]

@@ -140,7 +140,7 @@ pub(crate) fn resolve(
     let drain_delay = options.drain_delay.get_or_insert(role.drain_delay).0;
     let has_configured_upstreams = !options.upstreams.is_empty();
     if !has_configured_upstreams {
-        options.upstreams = upstreams::DEFAULTS.iter().filter_map(|text| text.parse().ok()).collect();
+        options.upstreams = upstreams::defaults();
     }
     if options.listen == options.admin_listen && options.listen.port() != 0 {
         return Err(SettingsError::SameAddress(options.listen));

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use roadstead_proto::configuration::identity_provider::WebUrl;
-use roadstead_proto::configuration::registry::{Registry, RegistryId};
+use roadstead_proto::configuration::registry::Registry;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::text::shell_word;
@@ -25,8 +25,8 @@ pub(crate) struct Banner {
     /// Whether both listeners use TLS.
     pub(crate) has_tls: bool,
     pub(crate) data_dir: PathBuf,
-    /// The registry to pull through; `None` if the last one was deleted.
-    pub(crate) registry: Option<RegistryId>,
+    /// The prefix of the registry to pull through; `None` if the last one was deleted.
+    pub(crate) registry: Option<String>,
     /// Names and URLs of its upstreams, in lookup order.
     pub(crate) upstreams: Vec<(String, String)>,
     /// Whether one of them is Docker Hub, which has the image of the example command.
@@ -48,14 +48,17 @@ impl Banner {
         let (registry, upstreams) = registry.unzip();
         let upstreams = upstreams.unwrap_or_default();
         let nowhere = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
-        let named = |upstream: &&Upstream| (upstream.settings.name.clone(), upstream.settings.url.to_string());
+        let named = |Upstream { settings, .. }: &&Upstream| {
+            let remark = if settings.host_only { "  (for names with this host)" } else { "" };
+            (settings.name.clone(), format!("{}{remark}", settings.url))
+        };
         Self {
             listen: nowhere,
             public_url: None,
             admin: nowhere,
             has_tls: false,
             data_dir: PathBuf::new(),
-            registry: registry.map(|registry| registry.id),
+            registry: registry.map(Registry::pull_prefix),
             upstreams: upstreams.iter().map(named).collect(),
             has_docker_hub: upstreams.iter().any(|upstream| upstream.settings.is_docker_hub()),
             anonymous_pull: registry.is_some_and(|registry| registry.anonymous_pull),
@@ -85,7 +88,7 @@ impl Banner {
 
     /// Prefix of image names.
     fn prefix(&self) -> Option<String> {
-        Some(format!("{}/virtual_registries/container/{}/", self.host(), self.registry?))
+        Some(format!("{}/{}/", self.host(), self.registry.as_ref()?))
     }
 }
 
@@ -189,7 +192,7 @@ mod tests {
             admin: "127.0.0.1:8081".parse().unwrap(),
             has_tls: false,
             data_dir: "/data".into(),
-            registry: Some(RegistryId(1)),
+            registry: Some("all".to_owned()),
             upstreams: vec![
                 ("docker-hub".into(), "https://registry-1.docker.io".into()),
                 ("quay".into(), "https://quay.io".into()),
@@ -210,7 +213,7 @@ mod tests {
             "\
 Roadstead {version} is ready.
 
-  Pull prefix  127.0.0.1:8080/virtual_registries/container/1/
+  Pull prefix  127.0.0.1:8080/all/
   Upstreams    1. docker-hub  https://registry-1.docker.io
                2. quay        https://quay.io
   Web UI       http://127.0.0.1:8080/ui/
@@ -220,7 +223,7 @@ Roadstead {version} is ready.
 
 The first command to try:
 
-  docker pull 127.0.0.1:8080/virtual_registries/container/1/library/alpine:3.20
+  docker pull 127.0.0.1:8080/all/library/alpine:3.20
 
 "
         );
@@ -250,7 +253,7 @@ The first command to try:
         let open = Banner { listen: "0.0.0.0:8080".parse().unwrap(), anonymous_pull: false, ..banner() };
         let shown = open.to_string();
         for part in [
-            "Pull prefix  127.0.0.1:8080/virtual_registries/container/1/  (and port 8080 of every other address",
+            "Pull prefix  127.0.0.1:8080/all/  (and port 8080 of every other address",
             "Pulls need a token.",
             "docker login --username admin --password-stdin 127.0.0.1:8080 < /data/admin-token\n",
         ] {
@@ -283,10 +286,10 @@ The first command to try:
         let public = Banner { public_url: "https://images.example/".parse().ok(), anonymous_pull: false, ..banner() };
         let shown = public.to_string();
         for part in [
-            "Pull prefix  images.example/virtual_registries/container/1/\n  Listens at   127.0.0.1:8080\n",
+            "Pull prefix  images.example/all/\n  Listens at   127.0.0.1:8080\n",
             "Web UI       https://images.example/ui/\n",
             "--password-stdin images.example < ",
-            "docker pull images.example/virtual_registries/container/1/library/alpine:3.20\n",
+            "docker pull images.example/all/library/alpine:3.20\n",
         ] {
             assert!(shown.contains(part), "{shown}");
         }
@@ -302,9 +305,6 @@ The first command to try:
     #[test]
     fn without_docker_hub_nobody_knows_what_there_is_to_pull() {
         let shown = Banner { has_docker_hub: false, ..banner() }.to_string();
-        assert!(
-            shown.contains("docker pull 127.0.0.1:8080/virtual_registries/container/1/REPOSITORY:TAG\n"),
-            "{shown}"
-        );
+        assert!(shown.contains("docker pull 127.0.0.1:8080/all/REPOSITORY:TAG\n"), "{shown}");
     }
 }

@@ -41,7 +41,7 @@ async fn the_first_registry_has_what_was_named_in_order() {
     let (registry, upstreams) = first_registry(&configuration).unwrap();
     assert_eq!(registry.id, RegistryId(1));
     let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
-    assert_eq!(names, ["docker-hub", "mcr", "quay"]);
+    assert_eq!(names, ["docker-hub", "mcr", "quay", "ghcr", "kubernetes"]);
     let credentials = upstreams[1].settings.credentials.as_ref().unwrap();
     assert_eq!(credentials.username, "me");
     assert_eq!(keyring.open(Purpose::UpstreamPassword, &credentials.password).unwrap().expose(), "hunter2hunter2");

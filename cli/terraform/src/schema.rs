@@ -24,6 +24,8 @@ pub(super) struct Attribute {
     pub(super) is_sensitive: bool,
     /// Whether a change needs a new object.
     pub(super) replaces: bool,
+    /// For a computed one: the attributes whose change may change it.
+    pub(super) follows: &'static [&'static str],
     description: &'static str,
     /// Without one, `field` validates the value.
     parser: Option<Parser>,
@@ -118,7 +120,17 @@ impl From<&'static Field> for Attribute {
 
 impl Attribute {
     fn new(name: &'static str, value_type: Type, source: Source, description: &'static str) -> Self {
-        Self { name, value_type, source, is_sensitive: false, replaces: false, description, parser: None, field: None }
+        Self {
+            name,
+            value_type,
+            source,
+            is_sensitive: false,
+            replaces: false,
+            follows: &[],
+            description,
+            parser: None,
+            field: None,
+        }
     }
 
     /// The attribute for the field with this name in a specification.
@@ -141,6 +153,10 @@ impl Attribute {
 
     pub(super) fn write_only(name: &'static str, description: &'static str) -> Self {
         Self::new(name, Type::Text, Source::WriteOnly, description).sensitive()
+    }
+
+    pub(super) fn following(self, follows: &'static [&'static str]) -> Self {
+        Self { follows, ..self }
     }
 
     pub(super) fn computed(name: &'static str, value_type: Type, description: &'static str) -> Self {

@@ -26,8 +26,15 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
         let name = attribute.name;
         let known = match (&attribute.source, prior) {
             (Source::WriteOnly, _) => &Value::Null,
-            (Source::Computed, Some(prior)) => field(prior, name),
-            (Source::Computed, None) => {
+            (Source::Computed, Some(prior))
+                if attribute
+                    .follows
+                    .iter()
+                    .all(|earlier| values.known.get(*earlier) == Some(field(prior, earlier))) =>
+            {
+                field(prior, name)
+            }
+            (Source::Computed, _) => {
                 values.insert_unknown(name);
                 continue;
             }

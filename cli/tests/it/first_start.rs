@@ -17,7 +17,7 @@ async fn it_prints_pull_prefix_upstreams_and_token_file() {
     let roadstead = Roadstead::start(world.serve(&args));
 
     assert!(roadstead.prefix.starts_with("127.0.0.1:"), "{}", roadstead.prefix);
-    assert!(roadstead.prefix.ends_with("/virtual_registries/container/1/"), "{}", roadstead.prefix);
+    assert!(roadstead.prefix.ends_with("/all/"), "{}", roadstead.prefix);
     assert!(!roadstead.prefix.contains(":0/"), "{}", roadstead.prefix);
     let upstreams = roadstead.printed_line("  Upstreams");
     assert!(upstreams.contains("1. local") && upstreams.ends_with(&world.upstream.url()), "{upstreams}");

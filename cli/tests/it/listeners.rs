@@ -68,6 +68,6 @@ async fn clients_of_other_machines_need_a_token() {
 async fn the_start_prints_the_public_url() {
     let world = World::new().await;
     let roadstead = Roadstead::start(world.serve(&["--public-url", "https://images.example"]));
-    assert_eq!(roadstead.prefix, "images.example/virtual_registries/container/1/");
+    assert_eq!(roadstead.prefix, "images.example/all/");
     assert!(roadstead.field("Listens at").starts_with("127.0.0.1:"));
 }

@@ -64,6 +64,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
     match command {
         Command::CreateGroup(path) => change("group.create", created, Some(path.as_str()), created.map(GroupId)),
         Command::DeleteGroup(id) => change("group.delete", Some(id.0), None, Some(*id)),
+        Command::ReleasePrefix(prefix) => change("prefix.release", None, Some(prefix.as_str()), None),
         Command::CreateRegistry(create) => {
             let (id, group) = match outcome {
                 Some(Outcome::RegistryCreated { registry, group }) => (Some(registry.0), Some(*group)),

@@ -31,6 +31,7 @@ use roadstead_api::endpoints::Operation;
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 
 use self::router::Route;
+pub use self::v4::upstreams::has_own_secret;
 
 fn routes() -> Vec<Route> {
     [v4::routes(), v1::routes()].into_iter().flatten().collect()

@@ -42,6 +42,7 @@ pub(super) fn start(
     ));
     spawn(Box::pin(Arc::clone(&services.usage).run(stop.clone())));
     spawn(Box::pin(Arc::clone(recorder).run(stop.clone())));
+    spawn(Box::pin(renew_passwords(services, stop.clone())));
 
     // Work that is done once.
     spawn(Box::pin(first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring), stop.clone())));
@@ -95,6 +96,13 @@ fn update_caches(
         };
         metadata.forget();
         lister.forget(purged);
+    }
+}
+
+fn renew_passwords(services: &Services, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
+    let (client, snapshots) = (Arc::clone(&services.fetch.client), Arc::clone(&services.fetch.snapshots));
+    async move {
+        stop.run_until_cancelled(client.passwords().run(&snapshots, client.metrics())).await;
     }
 }
 

@@ -30,7 +30,7 @@ pub struct Components {
     pub regions: HashMap<RegionId, Arc<dyn BlobStore>>,
     /// Sends requests to upstreams.
     pub exchange: Arc<dyn HttpExchange>,
-    /// Sends requests to CI systems. Admins configure these, so any address is allowed.
+    /// Sends requests to CI systems and to the identity services of clouds. Only admins choose these, so any address is allowed.
     pub identities: Arc<dyn HttpExchange>,
     pub clock: Arc<dyn Clock>,
     /// Encrypts and decrypts upstream passwords.

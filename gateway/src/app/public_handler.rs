@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use axum::response::Response;
+use http::Uri;
 use roadstead_access::authentication::challenge::{PublicUrl, TOKEN_PATH};
 use roadstead_api_server::Api;
 use roadstead_base::headers::client_address::TrustedProxies;
@@ -119,7 +120,20 @@ impl RequestHandler for PublicHandler {
 }
 
 impl PublicHandler {
-    async fn route(&self, request: IncomingRequest) -> Response {
+    /// The address by number of a request to `/PREFIX/v2`.
+    fn by_number(&self, uri: &Uri) -> Option<Uri> {
+        let (prefix, rest) = uri.path_and_query()?.as_str().strip_prefix('/')?.split_once('/')?;
+        let snapshots = &self.puller.authorizer.snapshots;
+        let registry = rest.starts_with("v2").then(|| snapshots.current().prefixes.get(prefix))??;
+        let mut parts = uri.clone().into_parts();
+        parts.path_and_query = format!("{}/{rest}", ApiBase(Some(registry))).try_into().ok();
+        Uri::from_parts(parts).ok()
+    }
+
+    async fn route(&self, mut request: IncomingRequest) -> Response {
+        if let Some(uri) = self.by_number(&request.head.uri) {
+            request.head.uri = uri;
+        }
         match request.head.uri.path() {
             "/livez" | "/readyz" => self.probes.answer(request).await,
             path if path.starts_with("/api/") => {

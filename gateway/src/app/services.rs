@@ -5,6 +5,7 @@ use std::sync::Arc;
 use roadstead_access::authentication::Authenticator;
 use roadstead_access::identity_providers::Jobs;
 use roadstead_access::identity_providers::code_flow::CodeFlow;
+use roadstead_api_server::has_own_secret;
 use roadstead_base::config::Config;
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::metadata::GrpcMeta;
@@ -41,6 +42,7 @@ use roadstead_storage::parallel_ranges::ParallelRanges;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::refused_password_backoff::RefusedCredentials;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
+use roadstead_upstream::passwords::Passwords;
 use roadstead_upstream::transport::loop_header::NamedExchange;
 use roadstead_upstream::transport::observed_exchange::ObservedExchange;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -199,7 +201,7 @@ async fn fetch_services(
     statistics: Arc<Statistics>,
 ) -> Result<(FetchServices, Refusals), StartError> {
     let clock = Arc::clone(&components.clock);
-    let snapshots = load_snapshots(components, &clock, &metrics).await?;
+    let snapshots = Arc::new(load_snapshots(components, &clock, &metrics).await?);
     let metadata =
         Arc::new(MetadataCache::new(Arc::clone(&components.meta), config.region.clone(), Arc::clone(&clock)));
     let objects = Arc::new(StoredObjects::new(Arc::clone(&metadata)));
@@ -223,6 +225,9 @@ async fn fetch_services(
     let inner = Arc::new(NamedExchange::new(Arc::clone(&components.exchange), components.keyring.cluster_names()));
     let exchange = Arc::new(ObservedExchange { inner, clock: Arc::clone(reference_clock) });
     let count = Arc::new(move |row| statistics.add(row));
+    let (known, keyring, secrets) =
+        (Arc::clone(&snapshots), Arc::clone(&components.keyring), config.own_secrets.clone());
+    let is_own_secret = Box::new(move |text: &str| has_own_secret(text, &known.current(), &keyring, &secrets));
     let (client, refusals) = UpstreamClient::new(
         exchange,
         Arc::clone(&clock),
@@ -230,6 +235,7 @@ async fn fetch_services(
         count,
         config.timeouts,
         stagger(&config.gateway),
+        Passwords::new(Arc::clone(&components.identities), Arc::clone(&clock), is_own_secret),
     );
     let context = FetchServices {
         client: Arc::new(client),
@@ -240,7 +246,7 @@ async fn fetch_services(
         session,
         timeouts: config.timeouts,
         dialer: components.dialer.clone(),
-        snapshots: Arc::new(snapshots),
+        snapshots,
         recorder: Arc::new(recorder),
         clock,
         metrics,

@@ -189,6 +189,9 @@ impl PullAuthorizer {
         let target = PullTarget { registry, namespace, repository: pull.repository.clone(), tag };
         let reason = match authorization::decide(snapshot, principal, target, self.anonymous_pull.applies(head)) {
             Err(PermitError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
+            Err(PermitError::UnknownNamespace) if let Some(host) = pull.with_host.as_ref().and(namespace) => {
+                return Err(PullError::UnknownHost(host.clone(), registry));
+            }
             Err(PermitError::UnknownNamespace) => {
                 let registry_id = registry;
                 let registry = snapshot.registries.get(&registry).map(|view| Arc::clone(&view.label));
@@ -223,12 +226,17 @@ enum AuthenticationFailure {
 fn covers(principal: &Principal, pull: &Pull) -> bool {
     match principal {
         Principal::Anonymous => true,
-        Principal::Authenticated(principal) => principal.covers(pull.registry, &pull.repository),
+        Principal::Authenticated(principal) => {
+            principal.covers(pull.registry, pull.with_host.as_ref().unwrap_or(&pull.repository))
+        }
     }
 }
 
 fn address_of(pull: &Pull) -> RepositoryAddress {
-    RepositoryAddress { registry: pull.registry, repository: pull.repository.clone() }
+    RepositoryAddress {
+        registry: pull.registry,
+        repository: pull.with_host.as_ref().unwrap_or(&pull.repository).clone(),
+    }
 }
 
 /// The requested image, as the client names it.

@@ -12,7 +12,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use hyper::ext::ReasonPhrase;
 use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::Denial;
-use roadstead_api::{UNKNOWN_NAMESPACE, WITHOUT_PATH};
+use roadstead_api::{UNKNOWN_NAMESPACE, WITHOUT_PATH, unknown_host};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_proto::configuration::label::Label;
@@ -45,6 +45,9 @@ pub(super) enum PullError {
     UnknownRegistry,
     /// The path names no registry, and no mirror registry is configured.
     NoRegistry,
+    /// No upstream serves the host in the name.
+    UnknownHost(Namespace, RegistryId),
+    /// The same for `ns`.
     UnknownNamespace {
         registry_id: RegistryId,
         registry: Arc<Label>,
@@ -147,6 +150,15 @@ impl PullError {
         matches!(self, Self::SignIn { .. } | Self::IdentityUnavailable | Self::Disconnected)
     }
 
+    /// Why the upstreams of the permit have not served the content.
+    pub(super) fn fetch_error(&self) -> Option<FetchError> {
+        match self {
+            Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.clone()),
+            Self::Denied { .. } => Some(FetchError::NotFound),
+            _ => None,
+        }
+    }
+
     /// The error as a step of a pull.
     pub(super) fn step(&self) -> Step {
         let cause = match self {
@@ -240,13 +252,14 @@ fn describe(error: &PullError) -> ErrorResponse {
              that upstream, or change its URL",
         ),
         PullError::UnknownRegistry => name_unknown(
-            "the virtual registry does not exist, or belongs to another group than the token: check the id after \
-             virtual_registries/container/, or the setting mirror_registry for names without that prefix",
+            "the virtual registry does not exist, or belongs to another group than the token: check its prefix with \
+             `roadstead registry list`, or the setting mirror_registry for names without a prefix",
         ),
         PullError::NoRegistry => name_unknown(
-            "the image name contains no virtual registry: pull <host>/virtual_registries/container/<registry \
-             id>/<image>, or ask the operator to set mirror_registry for names without that prefix",
+            "the image name contains no virtual registry: pull <host>/<prefix>/<image> with a prefix of \
+             `roadstead registry list`, or ask the operator to set mirror_registry for names without one",
         ),
+        PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry.0)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
             "{UNKNOWN_NAMESPACE}{namespace} (parameter ns): add an upstream with its address, or mark a mirror of it \
              with `roadstead upstream update NAME --stands-for {}`",
@@ -290,7 +303,7 @@ fn route(error: &RouteError) -> ErrorResponse {
         RouteError::Unknown => ErrorResponse::plain(
             StatusCode::NOT_FOUND,
             OciCode::Unsupported,
-            "the path is unknown: pull images from <host>/virtual_registries/container/<registry id>/<image>",
+            "the path is unknown: pull images from <host>/<prefix>/<image>, with a prefix of `roadstead registry list`",
         ),
         RouteError::Namespace(error) => {
             ErrorResponse::plain(StatusCode::BAD_REQUEST, OciCode::NameInvalid, format!("ns {error}"))

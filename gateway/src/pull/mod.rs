@@ -25,7 +25,7 @@ use axum::response::Response;
 use futures::future::maybe_done;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::name::{Reference, RepositoryName};
 use tracing::{Instrument as _, debug, info, info_span, warn};
 
 use self::blob::BlobResponder;
@@ -46,6 +46,7 @@ use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
 use roadstead_base::http_server::IncomingRequest;
 use roadstead_base::metrics::{PullMetrics, RegistryMetrics};
 use roadstead_cache::fetch::blobs::Blobs;
+use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::resolve::Resolver;
@@ -97,12 +98,14 @@ impl Puller {
         let result = match parsed {
             Err(error) => Err(PullError::Route(error)),
             Ok(PullRequest::Ping(registry)) => self.authorizer.ping(registry, request).await.map(|()| ping_response()),
-            Ok(PullRequest::Pull(pull)) => {
-                let mut principal = None;
+            Ok(PullRequest::Pull(mut pull)) => {
+                pull.locate(&self.authorizer.snapshots.current(), self.authorizer.mirror_registry);
+                let (mut principal, mut official) = (None, None);
                 let registry = pull.registry.or(self.authorizer.mirror_registry);
                 let mut running = PullStory::new(&self.stories, &pull, registry, request, started);
-                let result = self.pull(&pull, request, &mut principal, &mut running).await;
+                let result = self.pull(&pull, request, &mut principal, &mut official, &mut running).await;
                 story = running.end(principal.as_ref(), result.as_ref().err());
+                pull.repository = official.unwrap_or(pull.repository);
                 audited_pull = principal
                     .and_then(|principal| self.audited_pull(pull, principal, request, started, result.is_ok()));
                 result
@@ -184,17 +187,23 @@ impl Puller {
             .map(|body| Body::new(AuditedBody::new(body, Arc::clone(&self.audit), pull, outcome, respond::abort_cause)))
     }
 
-    /// Sets `principal_out` if the principal is known, also when the pull fails.
+    /// Sets `principal_out` if the principal is known, also when the pull fails, and `official_out` if the name means an official image.
     async fn pull(
         &self,
         pull: &Pull,
         request: RequestHead<'_>,
         principal_out: &mut Option<Principal>,
+        official_out: &mut Option<RepositoryName>,
         story: &mut PullStory<'_>,
     ) -> Result<PullResponse, PullError> {
         let RequestHead { head, id, client, authorized } = request;
         let mut permit = self.authorizer.authorize(pull, request, principal_out).await?;
         authorized.set(matches!(principal_out, Some(Principal::Authenticated(_))));
+        if let Operation::Manifest(reference) = &pull.operation
+            && let Some(official) = self.resolver.official.in_memory(&permit, reference)
+        {
+            permit = official;
+        }
         let result = match self.answer_from_memory(pull, &permit, head) {
             Some(result) => {
                 story.answered_from_memory(&permit);
@@ -208,18 +217,25 @@ impl Puller {
                 let slots = self.authorizer.unfinished.admit(&client, authorized.is_signed_in(), &head.headers)?;
                 permit = permit.for_client(client.clone(), Some(Arc::clone(&slots)));
                 let result = loop {
-                    let operation = Box::pin(trace.run(self.execute(pull, &permit, principal_out.as_ref(), request)));
+                    let operation =
+                        Box::pin(trace.run(self.execute_meaning(pull, &mut permit, principal_out.as_ref(), request)));
                     let result = operation.instrument(info_span!("request", id = ?id)).await;
                     if permit.is_current(&self.authorizer.snapshots.current()) {
                         break result;
                     }
                     // While the request waited, the client may have lost its access, or the registry this upstream.
-                    let renewed = Box::pin(self.authorizer.authorize(pull, request, principal_out)).await?;
+                    let mut renewed = Box::pin(self.authorizer.authorize(pull, request, principal_out)).await?;
+                    if renewed.repository() != permit.repository() {
+                        renewed = renewed
+                            .official(pull.operation.reference().as_ref().and_then(Reference::tag))
+                            .unwrap_or(renewed);
+                    }
+                    let is_same_name = renewed.repository() == permit.repository();
                     let keeps_all = permit.registry().upstreams.iter().all(|view| renewed.allows(view.upstream.id));
                     permit = renewed.for_client(client.clone(), Some(Arc::clone(&slots)));
                     let is_allowed =
                         |response: &PullResponse| response.upstream.is_some_and(|upstream| permit.allows(upstream));
-                    if keeps_all || result.as_ref().map_or(true, is_allowed) {
+                    if is_same_name && (keeps_all || result.as_ref().map_or(true, is_allowed)) {
                         break result;
                     }
                 };
@@ -229,6 +245,8 @@ impl Puller {
                 })
             }
         };
+        let is_missing = matches!(result, Err(PullError::Fetch { error: FetchError::NotFound, .. }));
+        *official_out = Some(permit.repository()).filter(|name| **name != pull.repository && !is_missing).cloned();
         let Some(namespace) = &pull.namespace else { return result };
         // Errors have the header too: they are the response for that namespace.
         let result = result.inspect_err(|error| story.fail(error));
@@ -304,6 +322,28 @@ impl Puller {
         }
     }
 
+    /// Executes a pull for the repository that its name means, and leaves the permit for that in `permit`.
+    async fn execute_meaning(
+        &self,
+        pull: &Pull,
+        permit: &mut Permit,
+        principal: Option<&Principal>,
+        request: RequestHead<'_>,
+    ) -> Result<PullResponse, PullError> {
+        let official = &self.resolver.official;
+        if permit.may_be_official() {
+            let Some(subject) = pull.operation.subject() else {
+                let attempt = |permit| Box::pin(async move { self.execute(pull, &permit, principal, request).await });
+                let reference = pull.operation.reference();
+                return Box::pin(official.pull(permit, reference.as_ref(), attempt, PullError::fetch_error)).await;
+            };
+            if let Some(official) = Box::pin(self.resolver.official_with_subject(permit, &subject)).await {
+                *permit = official;
+            }
+        }
+        self.execute(pull, permit, principal, request).await
+    }
+
     async fn execute(
         &self,
         pull: &Pull,
@@ -321,7 +361,10 @@ impl Puller {
                 // Boxed, because it takes far more memory than waiting for a manifest.
                 Box::pin(self.blobs(ongoing).respond(permit, digest, request)).await
             }
-            Operation::Tags(page) => tag_list::respond(&self.lister, permit, page, head.uri.path()).await,
+            Operation::Tags(page) => {
+                let mirrored = pull.namespace.as_ref().filter(|_| pull.with_host.is_none());
+                tag_list::respond(&self.lister, permit, page, head.uri.path(), mirrored).await
+            }
             Operation::Referrers { subject, artifact_type } => {
                 let artifact_type = artifact_type.as_deref();
                 referrers::respond(&self.lister, permit, subject, artifact_type).await

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use http::Method;
 use percent_encoding::percent_decode_str;
+use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_base::oci::pull_path::{self, ApiBase};
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::digest::Digest;
@@ -25,11 +26,33 @@ pub enum PullRequest {
 pub struct Pull {
     /// The virtual registry of the path. `None` for the bare `/v2/<name>` of a mirror.
     pub registry: Option<RegistryId>,
-    /// `ns`: the registry that the client means, which containerd sends to mirrors.
+    /// The registry that the client means: the host in the name, or `ns`, which containerd sends to mirrors.
     pub namespace: Option<Namespace>,
     pub repository: RepositoryName,
+    /// The name with its host, if the client has written one. Tokens are issued for that.
+    pub with_host: Option<RepositoryName>,
     /// The requested content.
     pub operation: Operation,
+}
+
+impl Pull {
+    /// Splits off the prefix of a registry and the host, if the name begins with these.
+    pub(super) fn locate(&mut self, snapshot: &Snapshot, mirror_registry: Option<RegistryId>) {
+        if self.registry.is_none()
+            && let Some(address) =
+                snapshot.prefixes.split(&self.repository, mirror_registry.and(self.namespace.as_ref()))
+        {
+            (self.registry, self.repository) = (address.registry, address.repository);
+        }
+        if self.repository.as_str().contains('.')
+            && let Some(view) = self.registry.or(mirror_registry).and_then(|id| snapshot.registries.get(&id))
+            && let Some((host, repository)) = view.split_host(&self.repository)
+            && self.namespace.as_ref().is_none_or(|mirrored| mirrored.is_same_registry(&host))
+        {
+            self.namespace = Some(host);
+            self.with_host = Some(std::mem::replace(&mut self.repository, repository));
+        }
+    }
 }
 
 /// The operations of the distribution API's pull and content discovery categories.
@@ -48,6 +71,24 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// The tag or digest in its path.
+    pub(super) fn reference(&self) -> Option<Reference> {
+        match self {
+            Self::Manifest(reference) => Some(reference.clone()),
+            Self::Blob(digest) | Self::Referrers { subject: digest, .. } => Some(Reference::Digest(*digest)),
+            Self::Tags(_) => None,
+        }
+    }
+
+    /// The manifest whose signatures or referrers it asks for.
+    pub(super) fn subject(&self) -> Option<Digest> {
+        match self {
+            Self::Manifest(Reference::Tag(tag)) => tag.subject(),
+            Self::Referrers { subject, .. } => Some(*subject),
+            _ => None,
+        }
+    }
+
     /// Its name in metrics, the audit log and stories.
     pub(super) fn label(&self) -> &'static str {
         match self {
@@ -132,7 +173,7 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
         PathKind::Referrers => Operation::Referrers { subject: digest(reference)?, artifact_type: query.artifact_type },
         PathKind::Uploads => return Err(RouteError::Method),
     };
-    Ok(PullRequest::Pull(Pull { registry, namespace: query.namespace, repository, operation }))
+    Ok(PullRequest::Pull(Pull { registry, namespace: query.namespace, repository, with_host: None, operation }))
 }
 
 fn digest(text: &str) -> Result<Digest, RouteError> {
@@ -220,7 +261,13 @@ mod tests {
 
     fn pull(registry: Option<u64>, name: &str, operation: Operation) -> Result<PullRequest, RouteError> {
         let registry = registry.map(RegistryId);
-        Ok(PullRequest::Pull(Pull { registry, namespace: None, repository: name.parse().unwrap(), operation }))
+        Ok(PullRequest::Pull(Pull {
+            registry,
+            with_host: None,
+            namespace: None,
+            repository: name.parse().unwrap(),
+            operation,
+        }))
     }
 
     fn manifest(registry: u64, name: &str, reference: &str) -> Result<PullRequest, RouteError> {

@@ -2,7 +2,7 @@
 
 use proptest::option;
 use proptest::prelude::*;
-use roadstead_base::oci::pull_path::PREFIX;
+use roadstead_proto::configuration::prefix::BY_NUMBER;
 
 use super::*;
 
@@ -53,7 +53,7 @@ fn operation() -> impl Strategy<Value = Operation> {
 /// The canonical path of a request.
 fn path_of(request: &PullRequest) -> String {
     let PullRequest::Pull(pull) = request else { return "/v2/".to_owned() };
-    let registry = pull.registry.map(|id| format!("{PREFIX}{id}/")).unwrap_or_default();
+    let registry = pull.registry.map(|id| format!("{BY_NUMBER}{id}/")).unwrap_or_default();
     let rest = match &pull.operation {
         Operation::Manifest(reference) => format!("manifests/{reference}"),
         Operation::Blob(digest) => format!("blobs/{digest}"),
@@ -86,7 +86,7 @@ fn similar_path() -> impl Strategy<Value = String> {
     let valid = (option::of(1_u64..30), name(), operation()).prop_map(|(registry, name, operation)| {
         let registry = registry.map(RegistryId);
         let repository = name.parse().expect("a name");
-        path_of(&PullRequest::Pull(Pull { registry, namespace: None, repository, operation }))
+        path_of(&PullRequest::Pull(Pull { registry, with_host: None, namespace: None, repository, operation }))
     });
     let damage = prop::sample::select(vec![
         "/", "//", "/.", "/..", "../", "%2f", "%2F", "%2e%2e", "%00", "\0", "A", "é", ":", "@", "\\", " ", "+", "0",
@@ -109,12 +109,12 @@ proptest! {
         operation in operation(),
         head: bool,
     ) {
-        let has_prefix = format!("{name}/").starts_with(PREFIX);
+        let has_prefix = format!("{name}/").starts_with(BY_NUMBER);
         // A name without a registry cannot begin like the path of a registry.
         prop_assume!(registry.is_some() || !has_prefix);
         let namespace = namespace.map(|text| text.parse().expect("a namespace"));
         let registry = registry.map(RegistryId);
-        let pull = Pull { registry, namespace, repository: name.parse().expect("a name"), operation };
+        let pull = Pull { registry, with_host: None, namespace, repository: name.parse().expect("a name"), operation };
         let query = query_of(&pull);
         let request = PullRequest::Pull(pull);
         let method = if head { Method::HEAD } else { Method::GET };

@@ -8,13 +8,12 @@ use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::Permit;
 use roadstead_proto::configuration::registry::RegistryId;
-use roadstead_proto::image::name::Reference;
 use roadstead_proto::trace::Trace;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 
 use super::error::PullError;
 use super::request::RequestHead;
-use super::route::{Operation, Pull};
+use super::route::Pull;
 
 pub(super) struct PullStory<'a> {
     log: &'a Arc<StoryLog>,
@@ -45,13 +44,7 @@ impl<'a> PullStory<'a> {
             operation: self.pull.operation.label(),
             registry: self.registry,
             repository: Some(self.pull.repository.clone()),
-            reference: match &self.pull.operation {
-                Operation::Manifest(reference) => Some(reference.clone()),
-                Operation::Blob(digest) | Operation::Referrers { subject: digest, .. } => {
-                    Some(Reference::Digest(*digest))
-                }
-                Operation::Tags(_) => None,
-            },
+            reference: self.pull.operation.reference(),
         };
         RunningStory::new(self.log, trace, request, self.request.head)
     }

@@ -22,12 +22,13 @@ struct TagList<'a> {
     tags: Vec<&'a str>,
 }
 
-/// `path` is the path of the request, which the link to the next page repeats.
+/// `path` and `namespace` are those of the request, which the link to the next page repeats.
 pub(super) async fn respond(
     lister: &Lister,
     permit: &Permit,
     page: &ListPage,
     path: &str,
+    namespace: Option<&Namespace>,
 ) -> Result<PullResponse, PullError> {
     let list = lister.tags(permit).await.map_err(|error| {
         fetch_error(permit, RequestedContent::Tags, permit.repository().to_string(), hint(permit), error)
@@ -35,7 +36,7 @@ pub(super) async fn respond(
     let (tags, next) = select_page(&list.tags, page);
     let body = body(permit.repository(), tags);
     let mut response: Response = respond::list(body.into(), JSON, list.status);
-    if let Some(link) = next.and_then(|last| link(path, page.limit, permit.namespace(), last)) {
+    if let Some(link) = next.and_then(|last| link(path, page.limit, namespace, last)) {
         response.headers_mut().insert(LINK, link);
     }
     Ok(PullResponse::new(response, list.status, None))

@@ -31,6 +31,7 @@ use crate::authentication::refused_password_backoff::{CredentialGuard, RefusedCr
 use crate::error::{UpstreamFault, transport_fault};
 use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
+use crate::passwords::Passwords;
 use crate::requests::concurrency_limits::request_slots;
 use crate::requests::deadline::Deadline;
 use crate::requests::statistics::{RequestCounter, StatisticsSink};
@@ -73,6 +74,7 @@ impl UpstreamClient {
         statistics: StatisticsSink,
         timeouts: Timeouts,
         stagger: Duration,
+        passwords: Arc<Passwords>,
     ) -> (Self, mpsc::UnboundedReceiver<RefusedCredentials>) {
         let (guard, refusals) = CredentialGuard::new(Arc::clone(&clock), metrics.clone());
         let guard = Arc::new(guard);
@@ -85,6 +87,7 @@ impl UpstreamClient {
             timeouts.answer,
             Arc::clone(&guard),
             Arc::clone(&buffers),
+            passwords,
         );
         let challenges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         let without_ranges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
@@ -205,7 +208,7 @@ impl UpstreamClient {
             SourceStatus { failure: Some(failure), ..SourceStatus::new(group, source) }
         };
         // Two limits, so that refusals, which last for days, do not hide an outage.
-        let refusals = self.guard.failures(now).take(REPORTED_SOURCES_MAX / 2);
+        let refusals = self.guard.failures(now).chain(self.tokens.passwords.failures()).take(REPORTED_SOURCES_MAX / 2);
         refusals.chain(self.breakers.failures(now)).take(REPORTED_SOURCES_MAX).map(status).collect()
     }
 
@@ -238,6 +241,10 @@ impl UpstreamClient {
     /// Downloads from this source use one connection for a while.
     pub(super) fn avoid_ranges(&self, view: &UpstreamView) {
         self.without_ranges.insert(view.source.clone(), (), Duration::from_secs(10 * 60));
+    }
+
+    pub fn passwords(&self) -> &Arc<Passwords> {
+        &self.tokens.passwords
     }
 
     pub fn metrics(&self) -> &UpstreamMetrics {

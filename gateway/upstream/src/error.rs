@@ -9,6 +9,7 @@ use http::StatusCode;
 use roadstead_base::http_exchange::ExchangeError;
 use roadstead_base::limits::buffer_memory::BuffersFull;
 use roadstead_base::telemetry::steps;
+use roadstead_proto::configuration::upstream::NOT_RENEWED;
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::records::story::{Cause, Step};
 
@@ -89,6 +90,9 @@ pub enum UpstreamFault {
     /// The stored credentials cannot be decrypted.
     #[error("the stored credentials cannot be decrypted; {SEE_LOG}")]
     CredentialsSealed(String),
+    /// A cloud or a file gives no password, and the last one has expired.
+    #[error("{NOT_RENEWED}: {0}")]
+    NotRenewed(String),
     /// The token realm is on a host that must not get the credentials.
     #[error("its token endpoint {FOREIGN_REALM}; the gateway's log has the host")]
     ForeignRealm(String),
@@ -161,6 +165,7 @@ impl UpstreamFault {
             | Self::Status { .. }
             | Self::CredentialsRefused(_)
             | Self::CredentialsSealed(_)
+            | Self::NotRenewed(_)
             | Self::ForeignRealm(_)
             | Self::RedirectTarget(_)
             | Self::Redirect(_)
@@ -221,6 +226,7 @@ impl UpstreamFault {
             | Self::RedirectTarget(_)
             | Self::Full(_)
             | Self::QueueFull
+            | Self::NotRenewed(_)
             | Self::Denied(_) => self.to_string(),
         }
     }
@@ -241,7 +247,7 @@ impl UpstreamFault {
             Self::CredentialsRefused(status) => {
                 (Cause::UpstreamCredentials, format!("refuses the stored credentials ({status})"))
             }
-            Self::CredentialsSealed(_) | Self::ForeignRealm(_) => {
+            Self::CredentialsSealed(_) | Self::NotRenewed(_) | Self::ForeignRealm(_) => {
                 (Cause::UpstreamCredentials, format!("fails: {fault}"))
             }
             Self::Denied(denial) => {
@@ -286,6 +292,7 @@ impl UpstreamFault {
             Self::Status { .. } => "status",
             Self::CredentialsRefused(_) => "credentials_refused",
             Self::CredentialsSealed(_) => "credentials_sealed",
+            Self::NotRenewed(_) => "credentials_not_renewed",
             Self::ForeignRealm(_) => "foreign_realm",
             Self::RedirectTarget(_) => "redirect_target",
             Self::Redirect(_) => "redirect",

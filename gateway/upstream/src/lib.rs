@@ -7,6 +7,7 @@ pub mod authentication;
 mod client;
 pub mod error;
 pub mod health;
+pub mod passwords;
 pub mod requests;
 pub mod transport;
 

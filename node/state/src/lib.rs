@@ -126,6 +126,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         }
         Command::Bootstrap(bootstrap) => configuration::first_start::bootstrap(context, bootstrap),
         Command::CreateGroup(path) => configuration::groups::create(context, path),
+        Command::ReleasePrefix(prefix) => configuration::prefixes::release(context, prefix),
         Command::DeleteGroup(id) => configuration::groups::delete(context, *id),
         Command::CreateRegistry(create) => configuration::registries::create(context, create),
         Command::UpdateRegistry(update) => configuration::registries::update(context, update),

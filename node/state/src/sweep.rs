@@ -207,9 +207,10 @@ impl Sweep {
             }
             Table::Routes => {
                 // The key of a tag is that of its route, with the upstream in place of the registry.
-                let (registry, name) = key.split_first_chunk::<8>().ok_or_else(|| RowsError::invalid_key(table))?;
-                let tag = [&id_key(decode::<Route>(value)?.upstream.0), name].concat();
-                !exists(context, Table::Registries, registry)? || !exists(context, Table::Tags, &tag)?
+                let EntryRef { upstream: registry, repository, reference } = parsed(table::entry_of_tag_key(key))?;
+                let tag = reference.tag().ok_or_else(|| RowsError::invalid_key(table))?;
+                !exists(context, Table::Registries, &id_key(registry.0))?
+                    || !entries::leads_to_tag(context, &decode(value)?, &repository, tag)?
             }
             Table::Usage | Table::EntryUses => {
                 let at = match table {

@@ -4,6 +4,7 @@ pub mod cleanup_policy;
 pub mod counterpart;
 pub mod identity_provider;
 pub mod label;
+pub mod prefix;
 pub mod registry;
 pub mod rule;
 pub mod secret;
@@ -12,6 +13,7 @@ pub mod upstream;
 
 use self::cleanup_policy::CleanupPolicy;
 use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use self::prefix::PrefixClaim;
 use self::registry::{Group, Link, Registry};
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
@@ -35,6 +37,8 @@ pub struct Configuration {
     pub groups: Vec<Group>,
     /// By id.
     pub registries: Vec<Registry>,
+    /// By prefix.
+    pub prefixes: Vec<PrefixClaim>,
     /// By id.
     pub upstreams: Vec<Upstream>,
     /// By registry, then position.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::prefix::{BY_NUMBER, Prefix};
 use crate::epoch::Revision;
 use crate::limits;
 pub use crate::pb::meta::v1::WarmUp;
@@ -174,6 +175,12 @@ pub struct Registry {
     pub name: String,
     /// Free text.
     pub description: Option<String>,
+    /// Its address by name. `None` if none follows from its name, or if that one is taken.
+    pub prefix: Option<Prefix>,
+    /// The prefix that an admin has set in place of the one that follows from the name.
+    pub chosen_prefix: Option<Prefix>,
+    /// Whether a name of one word that no upstream has means `library/…` at Docker Hub.
+    pub official_images: bool,
     /// Whether pulls without a token are allowed.
     pub anonymous_pull: bool,
     /// Images that are downloaded regularly, before a client pulls them.
@@ -184,6 +191,31 @@ pub struct Registry {
     pub created_at: Timestamp,
     /// When its settings last changed.
     pub updated_at: Timestamp,
+}
+
+impl Registry {
+    /// A registry with default settings, which has no prefix yet.
+    pub fn new(id: RegistryId, group: GroupId, name: String, routing: Revision, now: Timestamp) -> Self {
+        Self {
+            id,
+            group,
+            name,
+            description: None,
+            prefix: None,
+            chosen_prefix: None,
+            official_images: false,
+            anonymous_pull: false,
+            warm_up: None,
+            routing,
+            created_at: now,
+            updated_at: now,
+        }
+    }
+
+    /// The path between the host and the repository in the name of an image.
+    pub fn pull_prefix(&self) -> String {
+        self.prefix.as_ref().map_or_else(|| format!("{BY_NUMBER}{}", self.id), Prefix::to_string)
+    }
 }
 
 /// The position of an upstream in a registry.

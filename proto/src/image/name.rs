@@ -51,6 +51,11 @@ impl RepositoryName {
         !self.0.contains('/')
     }
 
+    /// The name of an official image at Docker Hub, if this is a name of one word.
+    pub fn official(&self) -> Option<Self> {
+        self.has_one_segment().then(|| format!("library/{self}").parse().ok())?
+    }
+
     /// `prefix/self`.
     pub fn with_prefix(&self, prefix: &RepositoryName) -> Result<Self, NameError> {
         format!("{prefix}/{self}").parse()

@@ -1,17 +1,16 @@
 //! Images as people name them: in commands, Kubernetes manifests, compose files and pull commands.
 //!
-//! `nginx:1.27`, `docker.io/library/nginx:1.27` and `docker pull nginx:1.27` are the same image. A name of one word means
-//! `library/…` at Docker Hub and its mirrors only. At other registries it means itself.
+//! `docker.io/nginx:1.27` and `docker pull docker.io/library/nginx:1.27` are the same image. A name without a host means what a pull
+//! of it from a virtual registry gets.
 
+use std::fmt;
 use std::str::FromStr;
 
 use super::name::{Reference, RepositoryName, Tag};
 use super::namespace::Namespace;
+use crate::configuration::prefix::BY_NUMBER;
 use crate::configuration::registry::RegistryId;
-use crate::configuration::upstream::UpstreamSettings;
 
-/// The path of a pull from Roadstead, after the host.
-const PULL_PATH: &str = "virtual_registries/container/";
 /// Options of pull commands that take no value. The word after any other option may be a password.
 const SWITCHES: [&str; 12] = [
     "--all",
@@ -35,7 +34,7 @@ pub struct ImageReference {
     pub registry: Option<RegistryId>,
     /// The host, such as `quay.io`.
     pub namespace: Option<Namespace>,
-    /// With `library/` only if the text has it, or names Docker Hub. See [`Self::repositories`].
+    /// With `library/` only if the text has it, or names Docker Hub.
     pub repository: RepositoryName,
     /// A digest takes precedence over a tag.
     pub reference: Option<Reference>,
@@ -69,18 +68,13 @@ pub fn without_registry(text: &str) -> &str {
 
 /// Splits off the virtual registry or the host.
 fn split(image: &str) -> Option<(Option<RegistryId>, Option<Namespace>, &str)> {
-    if let Some((_, path)) = image.split_once(PULL_PATH) {
+    if let Some((_, path)) = image.split_once(BY_NUMBER) {
         let (registry, name) = path.split_once('/')?;
         return Some((Some(RegistryId(registry.parse().ok()?)), None, name));
     }
     let with_host =
         image.split_once('/').and_then(|(host, name)| Some((None, Some(Namespace::host(host).ok()?), name)));
     Some(with_host.unwrap_or((None, None, image)))
-}
-
-/// The name of an official image at Docker Hub, if this is a name of one word.
-fn official(repository: &RepositoryName) -> Option<RepositoryName> {
-    repository.has_one_segment().then(|| format!("library/{repository}").parse().ok())?
 }
 
 impl FromStr for ImageReference {
@@ -100,9 +94,9 @@ impl FromStr for ImageReference {
             Some((name, tag)) => (name, Some(Reference::Tag(part(tag)?))),
             None => (name, None),
         };
-        let mut repository = part(name)?;
+        let mut repository: RepositoryName = part(name)?;
         if namespace.as_ref().is_some_and(Namespace::is_docker_hub) {
-            repository = official(&repository).unwrap_or(repository);
+            repository = repository.official().unwrap_or(repository);
         }
         Ok(Self { registry, namespace, repository, reference: digest.or(tag) })
     }
@@ -115,28 +109,22 @@ impl ImageReference {
         self.reference.clone().unwrap_or_else(latest)
     }
 
-    /// The repository at Docker Hub and its mirrors. A name with the path of a virtual registry is pulled as it is.
-    pub fn repository_at_docker_hub(&self) -> RepositoryName {
-        let is_short = self.registry.is_none() && self.namespace.is_none();
-        official(&self.repository).filter(|_| is_short).unwrap_or_else(|| self.repository.clone())
+    /// Reads the first segment of the repository as a prefix, if `registry_of` knows it. For names whose host is that of Roadstead.
+    pub fn with_prefix(&self, registry_of: impl FnOnce(&str) -> Option<RegistryId>) -> Option<Self> {
+        let (prefix, rest) = self.repository.as_str().split_once('/').filter(|_| self.registry.is_none())?;
+        let registry = Some(registry_of(prefix)?);
+        Some(Self { registry, namespace: None, repository: rest.parse().ok()?, reference: self.reference.clone() })
     }
+}
 
-    /// The repositories that it may mean at these upstreams of a registry. The first one that exists is meant.
-    /// `has_hub`: whether the registry has an upstream for Docker Hub.
-    pub fn repositories(&self, upstreams: &[&UpstreamSettings], has_hub: bool) -> Vec<RepositoryName> {
-        let written = self.repository.clone();
-        let official = self.repository_at_docker_hub();
-        let is_owned = upstreams.iter().any(|upstream| !upstream.is_docker_hub() && upstream.policy().owns(&written));
-        if official == written || is_owned {
-            vec![written]
-        } else if !has_hub {
-            // An upstream may be a mirror of Docker Hub without saying so.
-            let may_be_mirror = upstreams.iter().any(|upstream| upstream.stands_for.is_none());
-            [written].into_iter().chain(may_be_mirror.then_some(official)).collect()
-        } else if upstreams.iter().all(|upstream| upstream.is_docker_hub()) {
-            vec![official]
-        } else {
-            vec![official, written]
+impl fmt::Display for ImageReference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.registry.iter().try_for_each(|registry| write!(f, "{BY_NUMBER}{registry}/"))?;
+        self.namespace.iter().try_for_each(|host| write!(f, "{host}/"))?;
+        match &self.reference {
+            Some(Reference::Tag(tag)) => write!(f, "{}:{tag}", self.repository),
+            Some(Reference::Digest(digest)) => write!(f, "{}@{digest}", self.repository),
+            None => self.repository.fmt(f),
         }
     }
 }
@@ -144,7 +132,6 @@ impl ImageReference {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::configuration::rule::OwnedImages;
 
     #[test]
     fn references_are_read_as_container_engines_read_them() {
@@ -188,29 +175,5 @@ mod tests {
         }
         assert_eq!(without_registry("docker pull quay.io/team/*:1"), "team/*:1");
         assert_eq!(without_registry("host/virtual_registries/container/1/a/b"), "a/b");
-    }
-
-    #[test]
-    fn one_word_is_an_official_image_at_docker_hub_and_its_mirrors_only() {
-        let upstream = |url: &str| UpstreamSettings::new("a", url.parse().unwrap());
-        let hub = upstream("https://docker.io");
-        let other = upstream("https://internal.example");
-        let mirror = UpstreamSettings { stands_for: Some(Namespace::docker_hub()), ..other.clone() };
-        let quay = UpstreamSettings { stands_for: "quay.io".parse().ok(), ..other.clone() };
-        let owner = UpstreamSettings { owns: OwnedImages::parse(&["tool"]).unwrap(), ..other.clone() };
-        for (image, upstreams, expected) in [
-            ("tool", &[&hub][..], &["library/tool"][..]),
-            ("tool", &[&mirror], &["library/tool"]),
-            ("tool", &[&quay], &["tool"]),
-            ("tool", &[&other], &["tool", "library/tool"]),
-            ("tool", &[&other, &hub], &["library/tool", "tool"]),
-            ("tool", &[&owner, &hub], &["tool"]),
-            ("internal.example/tool", &[&other, &hub], &["tool"]),
-            ("host/virtual_registries/container/1/tool", &[&hub], &["tool"]),
-        ] {
-            let has_hub = upstreams.iter().any(|upstream| upstream.is_docker_hub());
-            let found = image.parse::<ImageReference>().unwrap().repositories(upstreams, has_hub);
-            assert_eq!(found.iter().map(RepositoryName::as_str).collect::<Vec<_>>(), expected, "{image}");
-        }
     }
 }

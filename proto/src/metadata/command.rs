@@ -8,6 +8,7 @@ use crate::cache::object::{EvictObjects, SizedObject};
 use crate::configuration::ConfigurationQuota;
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::identity_provider::{ClaimRuleSettings, ProjectRules, ProviderSettings, WebUrl};
+use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
@@ -46,6 +47,8 @@ pub enum Command {
     CreateGroup(GroupPath),
     /// Removes a group and its cleanup policy. Refused while it has anything else, and for the first group.
     DeleteGroup(GroupId),
+    /// Frees a prefix that no registry has any longer.
+    ReleasePrefix(Prefix),
     /// Creates a registry, and its group if `create_group` is set and the group does not exist.
     CreateRegistry(CreateRegistry),
     /// Changes the settings of a registry.
@@ -296,6 +299,9 @@ pub struct UpdateRegistry {
     pub description: Option<Option<Description>>,
     /// Whether pulls need no token.
     pub anonymous_pull: Option<bool>,
+    /// With `Some(None)`, its prefix follows from its name.
+    pub prefix: Option<Option<Prefix>>,
+    pub official_images: Option<bool>,
     /// The images that are downloaded regularly; `Some(None)` clears them.
     pub warm_up: Option<Option<WarmUp>>,
 }
@@ -303,7 +309,15 @@ pub struct UpdateRegistry {
 impl UpdateRegistry {
     /// Changes nothing.
     pub fn of(id: RegistryId) -> Self {
-        Self { id, name: None, description: None, anonymous_pull: None, warm_up: None }
+        Self {
+            id,
+            name: None,
+            description: None,
+            anonymous_pull: None,
+            prefix: None,
+            official_images: None,
+            warm_up: None,
+        }
     }
 }
 

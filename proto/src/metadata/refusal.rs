@@ -63,6 +63,10 @@ pub enum Refusal {
     /// A group with this path exists.
     #[error("has already been taken")]
     PathTaken,
+    #[error("is in use by registry {0}")]
+    PrefixInUse(RegistryId),
+    #[error("belonged to another group, whose clients may still use it; `roadstead registry release-prefix` frees it")]
+    PrefixReserved,
     /// The first group cannot be deleted.
     #[error("is the first one, which has the admin token")]
     FirstGroup,
@@ -162,6 +166,8 @@ impl Refusal {
             Self::InvalidPosition => ErrorCode::InvalidArgument,
             Self::NameTaken
             | Self::PathTaken
+            | Self::PrefixInUse(_)
+            | Self::PrefixReserved
             | Self::FirstGroup
             | Self::HasRegistries
             | Self::HasUpstreams
@@ -187,6 +193,7 @@ impl Refusal {
         match self {
             Self::NameTaken => Some("name"),
             Self::PathTaken => Some("path"),
+            Self::PrefixInUse(_) | Self::PrefixReserved => Some("prefix"),
             Self::TokenTaken => Some("token"),
             Self::FirstGroup
             | Self::HasRegistries

@@ -50,6 +50,7 @@ conversions! {
             Bootstrap { group_path, registry_name, upstreams },
         [Command::CreateGroup(path)] = CreateGroup { path },
         [Command::DeleteGroup(id)] = DeleteGroup { id },
+        [Command::ReleasePrefix(prefix)] = ReleasePrefix { prefix },
         [Command::DeleteRegistry(id)] = DeleteRegistry { id },
         [Command::PurgeRegistry(id)] = PurgeRegistry { id },
 

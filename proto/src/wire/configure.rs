@@ -2,6 +2,7 @@
 
 use super::codec::{DecodeError, Record};
 use super::fields::{count, optional, required};
+use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{GroupId, GroupRef, RegistryId};
 use crate::metadata::command::{CreateRegistry, UpdateRegistry};
 use crate::pb::meta::v1 as pb;
@@ -58,6 +59,8 @@ pub(super) fn update_registry_to(update: &UpdateRegistry) -> pb::UpdateRegistry 
         name: update.name.as_ref().map(|name| name.as_str().to_owned()),
         description: description.map(|new| pb::NewDescription { text: text(new.as_ref()) }),
         anonymous_pull: update.anonymous_pull,
+        prefix: update.prefix.as_ref().map(|new| new.as_ref().map(Prefix::to_string).unwrap_or_default()),
+        official_images: update.official_images,
         warm_up: new_warm_up,
     }
 }
@@ -69,6 +72,13 @@ pub(super) fn update_registry_from(m: pb::UpdateRegistry) -> Result<UpdateRegist
         name: m.name.map(|text| name(&text, NAME)).transpose()?,
         description: m.description.map(|new| description(new.text, NAME)).transpose()?,
         anonymous_pull: m.anonymous_pull,
+        prefix: m
+            .prefix
+            .as_deref()
+            .map(Prefix::optional)
+            .transpose()
+            .map_err(|_| DecodeError::field(NAME, "prefix"))?,
+        official_images: m.official_images,
         warm_up: m.warm_up.map(|new| optional(new.warm_up)).transpose()?,
     })
 }

@@ -11,6 +11,7 @@ use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage};
 use crate::configuration::cleanup_policy::CleanupSettings;
 use crate::configuration::identity_provider::{ClaimRuleSettings, ProviderSettings};
+use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId,
@@ -68,7 +69,7 @@ wire_fields! {
     GatewayId => String: |id| id.0.clone(), |text| Some(Self(text));
     Cause => String: |cause| cause.name().to_owned(), |name| Some(Self::from_name(&name));
     SearchTerms => String: ToString::to_string, |text| Some(Self::of(&text));
-    IpAddr, ProtectedImages, Reference => String: ToString::to_string, |text| text.parse().ok();
+    IpAddr, Prefix, ProtectedImages, Reference => String: ToString::to_string, |text| text.parse().ok();
     DisplayName, GroupPath, MediaType, RegionId, RepositoryName => String: |text| text.as_str().to_owned(), |text| text.parse().ok();
 
     Digest => Vec<u8>: |digest| digest.hash().to_vec(), |hash| fields::digest(&hash, "").ok();

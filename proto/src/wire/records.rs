@@ -10,6 +10,7 @@ use crate::cache::object::{
 use crate::configuration::Configuration;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::identity_provider::{ClaimRule, IdentityProvider};
+use crate::configuration::prefix::PrefixClaim;
 use crate::configuration::registry::{Group, Link, Registry};
 use crate::configuration::token::{SigningKey, Token, TokenUse};
 use crate::metadata::command::{CreateToken, EndCleanup};
@@ -61,10 +62,14 @@ field_by_field! {
     // The configuration.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
-        claim_rules, gitlab
+        claim_rules, gitlab, prefixes
     }
     Group { id, path, created_at }
-    Registry { id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up }
+    Registry {
+        id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
+        official_images
+    }
+    PrefixClaim { prefix, group_path, registry, since }
     Link { id, registry, upstream, position }
     Token { id, name, hash, group, role, created_at, expires_at }
     CreateToken { name, hash, group, role, expires_at }

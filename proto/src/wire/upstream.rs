@@ -10,7 +10,7 @@ use crate::configuration::registry::{GroupId, UpstreamId};
 use crate::configuration::rule::OwnedImages;
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::upstream::{
-    ApprovedSettings, Credentials, OnError, OnNotFound, Rotation, Upstream, UpstreamSettings,
+    ApprovedSettings, Auth, Credentials, OnError, OnNotFound, Rotation, Upstream, UpstreamSettings,
 };
 use crate::epoch::{Epoch, Revision};
 use crate::image::namespace::Namespace;
@@ -89,6 +89,10 @@ impl Record for UpstreamSettings {
             stands_for_is_approved: self.approved.stands_for,
             hardened_is_approved: self.approved.hardened,
             hardened: self.hardened,
+            host_only: self.host_only,
+            auth_method: self.auth.method.into(),
+            auth_as: self.auth.account.clone(),
+            auth_file: self.auth.file.clone(),
             counterparts: self.counterparts.texts(),
         }
     }
@@ -124,6 +128,12 @@ impl Record for UpstreamSettings {
                 .map_err(|_| DecodeError::field(NAME, "stands_for"))?,
             approved: ApprovedSettings { stands_for: m.stands_for_is_approved, hardened: m.hardened_is_approved },
             hardened: m.hardened,
+            host_only: m.host_only,
+            auth: Auth {
+                method: m.auth_method.try_into().map_err(|_| DecodeError::field(NAME, "auth_method"))?,
+                account: m.auth_as,
+                file: m.auth_file,
+            },
             counterparts: CounterpartExceptions::parse(&m.counterparts)
                 .map_err(|_| DecodeError::field(NAME, "counterparts"))?,
         })

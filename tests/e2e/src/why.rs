@@ -197,7 +197,8 @@ impl World {
     }
 
     async fn add_registry_with_layer(&self, name: &str, size: u64, config: Config, options: &str) -> Case {
-        let id = self.sandbox.json(&format!("roadstead registry create {name} --output json"))["id"].as_u64().unwrap();
+        let registry = self.sandbox.json(&format!("roadstead registry create {name} --output json"));
+        let (id, prefix) = (registry["id"].as_u64().unwrap(), registry["pull_prefix"].as_str().unwrap());
         let upstream = Upstream::start(config).await.unwrap();
         let image = Image::builder(id).layers(&[size]).tar().build();
         upstream.push(&format!("{name}/app"), "1", &image);
@@ -208,7 +209,7 @@ impl World {
                 "roadstead cache explain any/image:1 --registry {id} --output json --url http://{address}"
             ));
         }
-        Case { upstream, image, name: format!("{BALANCER}/virtual_registries/container/{id}/{name}/app:1") }
+        Case { upstream, image, name: format!("{BALANCER}/{prefix}/{name}/app:1") }
     }
 
     /// Returns what docker has printed.

@@ -19,10 +19,16 @@ use crate::world::World;
 /// The end of a blob, which a gateway sends only after the digest check.
 const HELD_BACK: usize = 64 * 1024;
 
-/// Runs a client against the virtual registry with this ID.
-pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, registry_id: &str) {
+/// The paths of a virtual registry before the repository: by number and by prefix, as part of a name and as a mirror.
+pub(crate) type Addresses = [String; 3];
+
+pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, addresses: &Addresses) {
     let random = &mut StdRng::seed_from_u64(client.seed);
-    let mut session = Session { world, connections: Connections::new(cluster), registry_id };
+    let mut session = Session {
+        world,
+        connections: Connections::new(cluster),
+        address: &addresses[client.seed as usize % addresses.len()],
+    };
     let mut next = client.begins;
     let mut first_images = BTreeMap::new();
     for _ in 0..client.rounds {
@@ -59,7 +65,7 @@ pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, 
 struct Session<'a, C> {
     world: &'a World,
     connections: Connections<'a, C>,
-    registry_id: &'a str,
+    address: &'a str,
 }
 
 impl<C: Cluster> Session<'_, C> {
@@ -95,7 +101,7 @@ impl<C: Cluster> Session<'_, C> {
             Target::Tags => "tags/list".to_owned(),
             Target::Referrers(object) => format!("referrers/{}", digest(object)),
         };
-        let uri = format!("/v2/virtual_registries/container/{}/{}/{path}", self.registry_id, question.repository);
+        let uri = format!("{}/{}/{path}", self.address, question.repository);
         let mut request = Request::builder().method(&question.method).uri(uri);
         if question.has_token {
             request = request.header("authorization", format!("Bearer {ADMIN_TOKEN}"));

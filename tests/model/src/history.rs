@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use http::Method;
 
+use crate::names::NamedPull;
 use crate::plan::{Change, Product};
 use crate::settings::{Repository, Seconds, Settings};
 
@@ -111,6 +112,7 @@ pub struct History {
     pub(crate) steps: Vec<Step>,
     pub(crate) statements: Vec<Statement>,
     pub(crate) answers: Vec<Answer>,
+    pub(crate) named_pulls: Vec<NamedPull>,
 }
 
 impl History {

@@ -8,6 +8,7 @@ mod client;
 mod cluster;
 mod history;
 pub mod judge;
+mod names;
 mod plan;
 mod registry;
 mod run;

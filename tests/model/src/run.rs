@@ -5,16 +5,20 @@ use std::io;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use http::Request;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::client;
+use crate::client::{self, Addresses};
 use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS};
-use crate::history::{History, Step};
-use crate::plan::{Change, Name, Plan};
-use crate::registry::Registry;
-use crate::settings::{Seconds, Settings};
+use crate::history::{History, Meaning, Step, Target};
+use crate::names::{HOSTS, NamedPull, spellings};
+use crate::plan::{Change, Name, Plan, RegistryChange, pick};
+use crate::registry::{Registry, header};
+use crate::settings::{REPOSITORIES, Seconds, Settings, UPSTREAMS};
 use crate::world::{State, World};
 
+const ROUNDS_OF_NAMES: usize = 4;
 const V4: &str = "v4/virtual_registries/container";
 
 /// Runs a plan against a cluster whose gateways reach the registries of `world`.
@@ -37,7 +41,11 @@ pub async fn play(plan: &Plan, world: &World, cluster: &impl Cluster) -> io::Res
         io::Result::Ok(())
     };
     tokio::join!(changes, clients.collect::<FuturesUnordered<_>>().count()).0?;
-    Ok(std::mem::take(&mut world.state().history))
+    let mut history = std::mem::take(&mut world.state().history);
+    world.state().history.products.clone_from(&plan.products);
+    history.named_pulls =
+        operator.try_names(&registries, &history, &mut StdRng::seed_from_u64(plan.clients[0].seed)).await?;
+    Ok(history)
 }
 
 struct Operator<'a, C> {
@@ -50,14 +58,16 @@ struct Operator<'a, C> {
 }
 
 impl<C: Cluster> Operator<'_, C> {
-    /// Creates the virtual registries, and returns their IDs.
-    async fn set_up(&mut self) -> io::Result<[String; 2]> {
+    /// Creates the virtual registries, and returns their addresses.
+    async fn set_up(&mut self) -> io::Result<[Addresses; 2]> {
         let path = "v4/groups/default/-/virtual_registries/container/registries";
         let first = self.call("POST", path, json!({ "name": "first" })).await?["id"].take();
         let second = self.call("POST", path, json!({ "name": "second" })).await?["id"].take();
+        self.call("PATCH", &format!("v1/registries/{first}"), json!({ "official_images": true })).await?;
         for upstream in self.settings.upstreams.clone() {
             let mut fields = self.new_address(upstream.number);
             fields["name"] = json!(format!("u{}", upstream.number));
+            fields["stands_for"] = json!(HOSTS[upstream.number]);
             fields["cache_validity_seconds"] = seconds(upstream.validity);
             fields["stale_if_error_seconds"] = seconds(upstream.stale_if_error);
             fields["on_not_found"] = json!(if upstream.serves_deleted { "stale" } else { "gone" });
@@ -72,7 +82,56 @@ impl<C: Cluster> Operator<'_, C> {
         }
         // The other gateway learns of the last change meanwhile.
         self.world.wait_until(self.world.now() + 1.0).await;
-        Ok([first, second].map(|id| id.to_string()))
+        let addresses = |(id, prefix)| {
+            [format!("/v2/virtual_registries/container/{id}"), format!("/v2/{prefix}"), format!("/{prefix}/v2")]
+        };
+        Ok([(first, "default_first"), (second, "default_second")].map(addresses))
+    }
+
+    /// See [`crate::names`]. Returns the pulls that have succeeded.
+    async fn try_names(
+        &mut self,
+        registries: &[Addresses; 2],
+        before: &History,
+        random: &mut StdRng,
+    ) -> io::Result<Vec<NamedPull>> {
+        let group = self.call("POST", "v1/groups", json!({ "path": "other" })).await?["id"].take();
+        let other =
+            self.call("POST", "v1/tokens", json!({ "name": "other", "group_id": group, "role": "maintainer" })).await?;
+        for upstream in 0..UPSTREAMS {
+            self.make(upstream, Change::Registry(RegistryChange::Disturb(None))).await?;
+            self.make(upstream, Change::Registry(RegistryChange::Push((REPOSITORIES[1], 1)))).await?;
+        }
+        let mut pulls = Vec::new();
+        for _ in 0..ROUNDS_OF_NAMES {
+            let image = Some(pick(random, &REPOSITORIES));
+            self.make(random.random_range(..UPSTREAMS), pick(random, &[Change::Deny(image), Change::Own(image)]))
+                .await?;
+            // The gateway that has made a change applies it at once.
+            let gateway = self.calls % GATEWAYS;
+            for spelling in spellings() {
+                let (virtual_registry, is_of_other_group) = (pick(random, &[0, 0, 1]), random.random_bool(0.2));
+                let token = other["token"].as_str().filter(|_| is_of_other_group).unwrap_or(ADMIN_TOKEN);
+                let uri = format!(
+                    "{}/{}/manifests/v1",
+                    pick(random, &registries[virtual_registry].each_ref()),
+                    spelling.text
+                );
+                let request = Request::get(uri).header("authorization", format!("Bearer {token}"));
+                let response = self.connections.send(gateway, request, String::new()).await?;
+                let state = self.world.state();
+                let Some(image) = state.catalog.find(header(response.headers(), "docker-content-digest")) else {
+                    continue;
+                };
+                let mut statements = before.statements.iter().chain(&state.history.statements);
+                let delivery = statements.find(|said| {
+                    matches!(said.target, Some(Target::Tag(_))) && said.meaning == Meaning::Here(vec![image])
+                });
+                let (source, settings) = (delivery.map(|said| said.registry), self.settings.clone());
+                pulls.push(NamedPull { spelling, virtual_registry, is_of_other_group, source, settings });
+            }
+        }
+        Ok(pulls)
     }
 
     async fn make(&mut self, upstream: usize, change: Change) -> io::Result<()> {

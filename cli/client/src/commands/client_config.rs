@@ -1,12 +1,11 @@
 //! `roadstead client-config`: the configuration with which a client pulls images of Docker Hub through the server.
 
-use roadstead_api::FullRegistry;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
 use crate::error::ClientError;
-use crate::find::{self, Named as _};
+use crate::find;
 use crate::output::CommandOutput;
 use crate::runtimes::{Address, ConfigurationSnippet, Runtime};
 
@@ -44,7 +43,7 @@ enum ConfiguredClient {
 
 impl ConfiguredClient {
     fn configuration(self, address: &Address) -> ConfigurationSnippet {
-        let Address { host, url, plain, registry, .. } = address;
+        let Address { host, url, plain, path, .. } = address;
         let prefix = address.prefix();
         let (path, content) = match self {
             Self::Docker => return Runtime::Docker.paste(address, None),
@@ -56,7 +55,7 @@ impl ConfiguredClient {
                 ("/etc/buildkit/buildkitd.toml", content)
             }
             Self::K3s => {
-                let rewrite = format!("\"^(.*)$\": \"virtual_registries/container/{registry}/$1\"");
+                let rewrite = format!("\"^(.*)$\": \"{path}/$1\"");
                 let content = format!(
                     "mirrors:\n  docker.io:\n    endpoint:\n      - \"{url}\"\n    rewrite:\n      {rewrite}\n"
                 );
@@ -105,13 +104,11 @@ impl ConfiguredClient {
 }
 
 pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
-    // No request is sent for a number, so that no token is needed on the machine.
-    let registry = match flags.registry.as_deref() {
-        Some(name) => find::number::<FullRegistry>(api, name).await?,
-        None if api.has_token() => find::registry(api, None).await?.id(),
-        None => 1,
+    // Without a token, no request is sent for a number.
+    let address = match flags.registry.as_deref().map_or(Ok(1), str::parse) {
+        Ok(number) if !api.has_token() => Address::of(api.address(), number),
+        _ => Address::of_registry(api.address(), &*find::registry(api, flags.registry.as_deref()).await?),
     };
-    let address = Address::of(api.address(), registry);
     let ConfigurationSnippet { path, content } = flags.client.configuration(&address);
     for line in flags.client.advice(&address, api.has_private_authority()) {
         progress(format_args!("{line}"));

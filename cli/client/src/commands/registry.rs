@@ -49,6 +49,11 @@ pub enum Command {
         /// Its number or name
         registry: String,
     },
+    /// Free a prefix that a registry had before it was renamed or deleted; for admins
+    ReleasePrefix {
+        /// The prefix. Pulls with it then no longer reach that registry, and another group can get it
+        prefix: String,
+    },
     /// Delete the cache of the upstreams that no other registry uses
     Purge {
         /// Its number or name
@@ -62,6 +67,12 @@ pub struct Settings {
     /// Free text
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Its address, such as ci in cache.example/ci/library/python; for admins. With '', it follows from the name and the group
+    #[arg(long, value_name = "NAME")]
+    prefix: Option<String>,
+    /// Whether a name of one word that no upstream has means library/NAME at Docker Hub
+    #[arg(long, value_name = "BOOL")]
+    official_images: Option<bool>,
     /// Whether pulls need no token
     #[arg(long, value_name = "BOOL")]
     anonymous_pull: Option<bool>,
@@ -73,9 +84,11 @@ pub struct Settings {
 /// Rejects an update without any change.
 pub(crate) fn checked(command: Command) -> Result<Command, PlanError> {
     match &command {
-        Command::Update { name: None, settings: Settings { description: None, anonymous_pull: None, .. }, .. } => {
-            Err(PlanError::NoChange("registry update"))
-        }
+        Command::Update {
+            name: None,
+            settings: Settings { description: None, anonymous_pull: None, prefix: None, official_images: None, .. },
+            ..
+        } => Err(PlanError::NoChange("registry update")),
         _ => Ok(command),
     }
 }
@@ -99,9 +112,13 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
             let created = api.call("create the registry", v4::CREATE_REGISTRY.id(group).fields(&fields)).await?;
             let registry = identify::<FullRegistry>(api, &created.id.to_string()).await?;
-            let created = with_anonymous_pull(api, &registry, &settings).await?;
+            let created = with_settings(api, &registry, &settings).await;
+            if created.is_err() {
+                // The corrected command would find the name taken.
+                drop(api.call("delete the new registry", v4::DELETE_REGISTRY.id(registry.id)).await);
+            }
             let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", shell_word(&registry.name));
-            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created).and(&next)
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created?).and(&next)
         }
         Command::Show { registry } => {
             let registry: Received<FullRegistry> = find(api, &registry).await?;
@@ -117,13 +134,17 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             }
             CommandOutput::one(
                 &Names::of_groups(api).await?.columns(&COLUMNS),
-                with_anonymous_pull(api, &registry, &settings).await?,
+                with_settings(api, &registry, &settings).await?,
             )
         }
         Command::Delete { registry } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             api.call(format!("delete registry {registry}"), v4::DELETE_REGISTRY.id(registry.id)).await?;
             CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry.id}))
+        }
+        Command::ReleasePrefix { prefix } => {
+            api.call(format!("release the prefix {}", cell(&prefix)), v1::RELEASE_PREFIX.id(prefix.clone())).await?;
+            CommandOutput::new(format!("Released the prefix {prefix}.\n"), json!({"released": prefix}))
         }
         Command::Purge { registry } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
@@ -134,17 +155,21 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
     })
 }
 
-/// Sets `anonymous_pull` if it is given, and returns the registry with all its API fields.
-async fn with_anonymous_pull(
+/// Sets those of the given settings that `/api/v4` does not have, and returns the registry with all its API fields.
+async fn with_settings(
     api: &Api,
     registry: &Identified,
     settings: &Settings,
 ) -> Result<Received<FullRegistry>, ClientError> {
-    let Some(anonymous_pull) = settings.anonymous_pull else {
-        return Ok(api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?);
+    let fields = FullRegistryFields {
+        anonymous_pull: settings.anonymous_pull,
+        prefix: settings.prefix.clone(),
+        official_images: settings.official_images,
+        open_shared_upstreams: settings.open_shared_upstreams.then_some(true),
     };
-    let open_shared_upstreams = settings.open_shared_upstreams.then_some(true);
-    let fields = FullRegistryFields { anonymous_pull: Some(anonymous_pull), open_shared_upstreams };
+    if fields == FullRegistryFields::default() {
+        return Ok(api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?);
+    }
     Ok(api.call(format!("change registry {registry}"), v1::UPDATE_REGISTRY.id(registry.id).fields(&fields)).await?)
 }
 

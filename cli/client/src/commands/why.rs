@@ -20,7 +20,7 @@ last failed pull counts. Only request IDs, images, digests and statuses are sent
 requests that failed or were slow.
 
 Examples:
-  docker pull roadstead.example/virtual_registries/container/1/library/alpine:3.20 2>&1 | roadstead why -
+  docker pull roadstead.example/all/library/alpine:3.20 2>&1 | roadstead why -
   roadstead why 40e5b180600ad678
   roadstead why alpine:3.20";
 

@@ -10,8 +10,10 @@ mod podman;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use roadstead_api::FullRegistry;
 use roadstead_cli_common::connection::is_loopback;
 use roadstead_cli_common::saved_logins::host_of;
+use roadstead_proto::configuration::prefix::{BY_NUMBER, FIRST};
 use url::Url;
 
 /// Docker Hub, as in image names.
@@ -41,6 +43,8 @@ pub(super) struct Address {
     pub(super) loopback: bool,
     /// The registry whose prefix is used.
     pub(super) registry: u64,
+    /// That prefix, without the host.
+    pub(super) path: String,
 }
 
 /// Whether a client is configured to use Roadstead.
@@ -91,23 +95,32 @@ impl Address {
             loopback: is_loopback(url),
             host,
             registry,
+            path: if registry == 1 { FIRST.to_owned() } else { format!("{BY_NUMBER}{registry}") },
         }
+    }
+
+    /// With the address of the registry by name.
+    pub(super) fn of_registry(url: &Url, registry: &FullRegistry) -> Self {
+        Self { path: registry.pull_prefix.clone(), ..Self::of(url, registry.common.id) }
     }
 
     /// Prefix of image names that are pulled through the registry.
     pub(super) fn prefix(&self) -> String {
-        format!("{}/virtual_registries/container/{}", self.host, self.registry)
+        format!("{}/{}", self.host, self.path)
     }
 
     /// The mirror address in an engine's configuration.
     fn mirror(&self) -> String {
-        format!("{}/virtual_registries/container/{}", self.url, self.registry)
+        format!("{}/{}", self.url, self.path)
     }
 
     /// Whether a mirror address lacks the registry prefix; `None` if it does not lead to the registry.
     fn is_bare(&self, mirror: &str) -> Option<bool> {
         let mirror = mirror.trim_end_matches('/');
-        (mirror == self.url).then_some(true).or_else(|| (mirror == self.mirror()).then_some(false))
+        let by_number = format!("{}/{BY_NUMBER}{}", self.url, self.registry);
+        (mirror == self.url)
+            .then_some(true)
+            .or_else(|| (mirror == self.mirror() || mirror == by_number).then_some(false))
     }
 }
 

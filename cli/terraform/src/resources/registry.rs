@@ -30,6 +30,10 @@ fn names(settings: &Object) -> Value {
     json!({ "name": settings["name"], "description": settings["description"].as_str().unwrap_or_default() })
 }
 
+fn naming(settings: &Object) -> Value {
+    json!({ "prefix": field(settings, "prefix").as_str().unwrap_or_default(), "official_images": settings["official_images"] })
+}
+
 #[async_trait]
 impl Resource for Registry {
     fn schema(&self) -> Schema {
@@ -41,6 +45,8 @@ impl Resource for Registry {
                 Attribute::of(&spec::REGISTRY, "name"),
                 Attribute::of(&spec::REGISTRY, "description"),
                 Attribute::of(&spec::REGISTRY, "anonymous_pull"),
+                Attribute::of(&spec::REGISTRY, "prefix"),
+                Attribute::of(&spec::REGISTRY, "official_images"),
                 Attribute::of(&spec::REGISTRY, "open_shared_upstreams"),
                 Attribute::required(
                     "upstream_ids",
@@ -51,8 +57,9 @@ impl Resource for Registry {
                 Attribute::computed(
                     "pull_prefix",
                     Type::Text,
-                    "The path between the host and the repository in the name of an image. It contains the ID.",
-                ),
+                    "The path between the host and the repository in the name of an image. The same code gives the same one on every server.",
+                )
+                .following(&["name", "prefix"]),
                 Attribute::id("The ID of the registry."),
             ],
         }
@@ -75,6 +82,12 @@ impl Resource for Registry {
     async fn complete(&self, server: &Server<'_>, created: &Object, settings: &Object) -> Result<Object, Failure> {
         let id = id(created, "id");
         let mut registry = existing(self, server, id).await?;
+        if naming(&registry) != naming(settings) {
+            registry = server
+                .send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(naming(settings)))
+                .await
+                .map(with_upstream_ids)?;
+        }
         let access = json!({ "anonymous_pull": settings["anonymous_pull"], "open_shared_upstreams": settings["open_shared_upstreams"] });
         let access = v1::UPDATE_REGISTRY.id(id).unchecked_fields(access);
         let access_changes = *field(&registry, "anonymous_pull") != settings["anonymous_pull"];

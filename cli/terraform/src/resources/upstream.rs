@@ -10,7 +10,7 @@ use crate::schema::{Attribute, Schema, Type};
 use crate::values::{Object, Values, field};
 
 /// A change of one of these attributes sends the password.
-const BOUND_TO_PASSWORD: [&str; 4] = ["url", "token_host", "username", "password_wo_version"];
+const BOUND_TO_PASSWORD: [&str; 6] = ["url", "token_host", "auth", "auth_as", "username", "password_wo_version"];
 
 pub(super) struct Upstream;
 
@@ -33,7 +33,7 @@ fn attributes() -> Vec<Attribute> {
     attributes.extend([
         Attribute::write_only(
             "password_wo",
-            "The password of `username`. It is sent for a new upstream, and when `url`, `token_host`, `username` or \
+            "The password of `username`. It is sent for a new upstream, and when `url`, `token_host`, `auth`, `auth_as`, `username` or \
              `password_wo_version` changes.",
         ),
         Attribute::optional("password_wo_version", Type::Number, "Change this number to send a new password."),
@@ -97,7 +97,7 @@ impl Resource for Upstream {
             return Err(Failure::invalid("password_wo", "needs a username"));
         }
         if !config.has("password_wo") && sends_password(prior, &planned.known) {
-            let reason = "is missing: it is sent for a new upstream, and when url, token_host, username or password_wo_version changes";
+            let reason = "is missing: it is sent for a new upstream, and when url, token_host, auth, auth_as, username or password_wo_version changes";
             return Err(Failure::invalid("password_wo", reason));
         }
         Ok(())

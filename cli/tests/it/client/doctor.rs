@@ -162,7 +162,7 @@ async fn doctor_verifies_a_pull_from_a_shared_upstream_with_the_token_of_a_reade
     console.does(&["upstream", "link", "1", "--registry", "ci"]);
     let token = console.json(&["token", "create", "eyes", "--group", "team-a", "--role", "reader"]);
     // A client that has the image only resolves the tag.
-    let manifest = console.manifest().replace("/container/1/", "/container/2/");
+    let manifest = console.manifest().replace("/all/", "/team-a_ci/");
     console.install("docker", &format!("/usr/bin/env -i /usr/bin/curl -fsSI -o /dev/null '{manifest}'"));
     let as_reader = |args: &[&str]| {
         let mut command = console.with_test_environment(console.command(args));

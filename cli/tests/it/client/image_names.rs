@@ -1,6 +1,7 @@
 //! An image has the same names in all commands, and a name that cannot be read stops no other.
 
 use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Config, Fault, Upstream};
 
 use super::console::{Console, run_with_input};
 
@@ -66,4 +67,35 @@ async fn a_warm_up_goes_on_after_what_it_cannot_read() {
     let told = console.types(&["cache", "warm", "--every", "24h", "web:${TAG}", "nginx:1.27"]);
     assert!(told.code == Some(1) && told.err.contains("web:${TAG} is left out"), "{told:?}");
     assert_eq!(console.json(&["cache", "warm"])["images"], serde_json::json!(["nginx:1.27"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_act_on_the_image_that_a_pull_gets_and_name_it() {
+    let (console, official) = with_nginx().await;
+    let hardened = Upstream::start(Config::default()).await.unwrap();
+    hardened.push("nginx", "1.27", &Image::builder(8).layers(&[1000]).build());
+    console.does(&["upstream", "add", "hardened", &hardened.url(), "--registry", "default"]);
+
+    let warmed = console.json(&["cache", "warm", "library/nginx:1.27", "nginx:1.27"]);
+    assert_eq!([&warmed[1]["repository"], &warmed[1]["upstream"]], ["nginx", "hardened"]);
+    assert!(console.does(&["cache", "delete", "nginx:1.27"]).starts_with("nginx:1.27 of upstream hardened\n"));
+    assert_eq!(console.types(&["cache", "delete", "nginx:1.27"]).code, Some(1));
+    assert!(console.does(&["cache", "explain", "library/nginx:1.27"]).contains(official.digest()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warm_up_waits_out_a_short_rate_limit() {
+    let (console, image) = with_nginx().await;
+    console.world.upstream.set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests().times(1)]);
+    assert!(console.does(&["cache", "warm", "library/nginx:1.27"]).contains(image.digest()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adding_an_upstream_that_the_group_has_uses_it_unless_a_setting_would_be_lost() {
+    let console = Console::new().await;
+    console.does(&["registry", "create", "ci"]);
+    let add = ["upstream", "add", "again", &console.world.upstream.url(), "--registry", "ci"];
+    let with_rule = console.types(&[&add[..], &["--rule", "deny secret/**"]].concat());
+    assert!(with_rule.err.contains("as `local`, with other settings (rules)"), "{with_rule:?}");
+    assert_eq!(console.json(&add)["registry_upstreams"][1]["registry_id"], 2);
 }

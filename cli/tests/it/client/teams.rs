@@ -41,7 +41,7 @@ async fn the_documented_commands_give_a_team_its_own_images() {
     private.push("team-b/app", "1.0", &Image::builder(2).layers(&[10]).build());
     console.world.write("robot.password", "secret");
     let printed = run_page(&console, &private.url());
-    assert!(printed.contains("container/2\"]"), "containerd is configured for the registry of the team: {printed}");
+    assert!(printed.contains("/team-b_all\"]"), "containerd is configured for the registry of the team: {printed}");
 
     let ours = std::fs::read_to_string(console.world.path("team-b-ci.token")).unwrap();
     let theirs = console.json(&["token", "create", "first-team"])["token"].as_str().unwrap().to_owned();

@@ -26,6 +26,16 @@ async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_form_asks_what_a_common_registry_needs() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let form = async |kind| admin.open(&format!("/ui/registries/1/add?kind={kind}")).await.html;
+    assert!(form("ecr").await.contains("Secret access key"));
+    assert!(!form("mcr").await.contains("field-username"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_test_of_plain_http_claims_no_valid_certificate() {
     let world = World::new().await;
     let roadstead = world.start();

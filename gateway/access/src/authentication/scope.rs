@@ -33,13 +33,6 @@ impl Scopes {
         Self(addresses)
     }
 
-    /// Keeps the repositories for which `is_allowed` returns true.
-    #[must_use]
-    pub fn filter(mut self, is_allowed: impl FnMut(&RepositoryAddress) -> bool) -> Self {
-        self.0.retain(is_allowed);
-        self
-    }
-
     /// Whether a repository may be pulled.
     pub fn contains(&self, registry: Option<RegistryId>, repository: &RepositoryName) -> bool {
         self.0.iter().any(|address| address.registry == registry && address.repository == *repository)

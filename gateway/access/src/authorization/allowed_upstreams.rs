@@ -113,6 +113,30 @@ pub(super) fn substitute(
     Some(Arc::new(RegistryView::narrowed(&whole.registry, &whole.label, next)))
 }
 
+/// Like [`apply`], for a name of one word that stands for an official image at the upstream for `hub`. Rules and owned names hold for
+/// both spellings. `None` if there is no such upstream, or if another one owns the name.
+pub(super) fn official(
+    whole: &Arc<RegistryView>,
+    hub: Option<&Namespace>,
+    [word, full]: [&RepositoryName; 2],
+    tag: Option<&Tag>,
+) -> Option<(Arc<RegistryView>, Option<Denial>)> {
+    let named = whole.for_host(hub)?;
+    let named = hub.and_then(|hub| substitute(whole, hub, named, full)).unwrap_or_else(|| Arc::clone(named));
+    let hub = named.upstreams.first().filter(|hub| !hub.upstream.settings.needs_host())?;
+    let mut others = whole.for_host(None)?.upstreams.iter().filter(|view| view.upstream.id != hub.upstream.id);
+    if others.any(|view| view.policy.owns(word) || view.policy.owns(full)) {
+        return None;
+    }
+    // Only at an upstream that is known to be Docker Hub does a pattern of one word match the full name.
+    Some(match hub.policy.decide(word, tag) {
+        RuleVerdict { allowed: false, rule: rule @ Some(_) } if !hub.upstream.settings.is_docker_hub() => {
+            (Arc::new(named.with_upstreams(Vec::new())), Some(denial(hub, rule)))
+        }
+        _ => apply(&named, full, tag),
+    })
+}
+
 fn denial(upstream: &UpstreamView, rule: Option<usize>) -> Denial {
     let settings = &upstream.upstream.settings;
     let rule = rule.and_then(|at| Some((at + 1, settings.rules.as_slice().get(at)?.clone())));
@@ -146,17 +170,7 @@ mod tests {
                 ..UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous)
             })
         };
-        let registry = Registry {
-            id: RegistryId(1),
-            group: GroupId(1),
-            name: "default".into(),
-            description: None,
-            anonymous_pull: false,
-            warm_up: None,
-            routing: Revision(1),
-            created_at: Timestamp(0),
-            updated_at: Timestamp(0),
-        };
+        let registry = Registry::new(RegistryId(1), GroupId(1), "default".into(), Revision(1), Timestamp(0));
         let registry = Arc::new(RegistryView::new(registry, Arc::default(), (1..).zip(upstreams).map(view).collect()));
         let (allowed, denial) = apply(&registry, &"team/app".parse().unwrap(), None);
         assert_eq!(denial, None);

@@ -37,6 +37,8 @@ pub struct Permit {
     /// The rule that excluded an upstream, if any.
     denial: Option<Arc<Denial>>,
     other_owner: Option<Arc<UpstreamView>>,
+    /// The whole registry, if the name may also mean an official image.
+    with_official: Option<Arc<RegistryView>>,
     /// The configuration that allows it.
     revision: Revision,
 }
@@ -73,7 +75,31 @@ impl Permit {
     pub fn at(&self, upstream: &Arc<UpstreamView>) -> Self {
         let registry = Arc::new(RegistryView::narrowed(&self.registry.registry, &self.registry.label, upstream));
         let repository = self.repository.clone();
-        Self { registry, repository, namespace: self.namespace.clone(), denial: None, ..self.clone() }
+        Self {
+            registry,
+            repository,
+            namespace: self.namespace.clone(),
+            denial: None,
+            with_official: None,
+            ..self.clone()
+        }
+    }
+
+    /// Whether the name is one word, in a registry that serves official images under such names.
+    pub fn may_be_official(&self) -> bool {
+        self.with_official.is_some()
+    }
+
+    /// The permit for the official image that the name means if no upstream has it as it is. If a rule denies that image, the permit
+    /// has no upstream.
+    pub fn official(&self, tag: Option<&Tag>) -> Option<Self> {
+        let whole = self.with_official.as_ref()?;
+        let repository = self.repository.official()?;
+        let namespace = whole.limiting(Some(&Namespace::docker_hub())).cloned();
+        let (registry, denial) =
+            allowed_upstreams::official(whole, namespace.as_ref(), [&self.repository, &repository], tag)?;
+        let denial = denial.map(Arc::new);
+        Some(Self { registry, repository, namespace, denial, other_owner: None, with_official: None, ..self.clone() })
     }
 
     /// The same permit for a client, which takes turns with others in queues. Without, it is for background work.
@@ -134,16 +160,10 @@ pub struct PullTarget<'a> {
 }
 
 impl<'a> PullTarget<'a> {
-    /// The pulls that the name of an image may mean in a registry, at least one. The first one that exists is meant.
-    pub fn of_image(view: &RegistryView, image: &'a ImageReference, tag: Option<&'a Tag>) -> Vec<Self> {
-        let settings: Vec<_> = view.upstreams.iter().map(|view| &view.upstream.settings).collect();
+    /// The pull of an image, as [`Snapshot::locate`] returns it.
+    pub fn of_image(view: &RegistryView, image: &'a ImageReference, tag: Option<&'a Tag>) -> Self {
         let namespace = view.limiting(image.namespace.as_ref());
-        let target = |repository| Self { registry: view.registry.id, namespace, repository, tag };
-        image
-            .repositories(&settings, view.namespaces.contains_key(&Namespace::docker_hub()))
-            .into_iter()
-            .map(target)
-            .collect()
+        Self { registry: view.registry.id, namespace, repository: image.repository.clone(), tag }
     }
 }
 
@@ -156,22 +176,29 @@ pub fn decide(
 ) -> Result<Permit, PermitError> {
     let PullTarget { registry, namespace, repository, tag } = target;
     let view = visible(snapshot, principal, registry, anonymous_pull)?;
-    let registry = match namespace {
-        None => view,
-        Some(namespace) => view.namespaces.get(namespace).ok_or(PermitError::UnknownNamespace)?,
-    };
+    let registry = view.for_host(namespace).ok_or(PermitError::UnknownNamespace)?;
     let other_owner = allowed_upstreams::other_owner(registry, &repository).cloned();
     let substitute =
         namespace.and_then(|namespace| allowed_upstreams::substitute(view, namespace, registry, &repository));
     let (registry, denial) = allowed_upstreams::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
-    match denial.map(Arc::new) {
-        Some(denial) if registry.upstreams.is_empty() => Err(PermitError::Rule(denial)),
-        denial => {
-            let namespace = namespace.cloned();
-            let client = ClientKey::Background;
-            let revision = snapshot.revision;
-            Ok(Permit { registry, repository, namespace, client, held: None, denial, other_owner, revision })
-        }
+    let may_be_official = view.registry.official_images && namespace.is_none() && repository.has_one_segment();
+    let mut permit = Permit {
+        registry,
+        repository,
+        namespace: namespace.cloned(),
+        client: ClientKey::Background,
+        held: None,
+        denial: denial.map(Arc::new),
+        other_owner,
+        with_official: may_be_official.then(|| Arc::clone(view)),
+        revision: snapshot.revision,
+    };
+    if permit.registry.upstreams.is_empty() {
+        permit = permit.official(tag).filter(|official| !official.registry.upstreams.is_empty()).unwrap_or(permit);
+    }
+    match &permit.denial {
+        Some(denial) if permit.registry.upstreams.is_empty() => Err(PermitError::Rule(Arc::clone(denial))),
+        _ => Ok(permit),
     }
 }
 
@@ -214,15 +241,8 @@ mod tests {
 
     fn snapshot(open: bool) -> Snapshot {
         let registry = Registry {
-            id: RegistryId(1),
-            group: GroupId(1),
-            name: "default".into(),
-            description: None,
             anonymous_pull: open,
-            warm_up: None,
-            routing: Revision(1),
-            created_at: Timestamp(0),
-            updated_at: Timestamp(0),
+            ..Registry::new(RegistryId(1), GroupId(1), "default".into(), Revision(1), Timestamp(0))
         };
         let view = RegistryView::new(registry, Arc::default(), vec![]);
         Snapshot { registries: [(RegistryId(1), Arc::new(view))].into(), ..Snapshot::default() }

@@ -84,8 +84,8 @@ impl GroupUpstreams {
         let is_official = repository.as_str().starts_with("library/");
         let is_public_host =
             source.url.namespace().is_some_and(|host| host.is_docker_hub() || PUBLIC_HOSTS.contains(&host.as_str()));
-        let is_public = (is_official && (source.is_docker_hub() || source.credentials.is_none()))
-            || (is_public_host && source.credentials.is_none());
+        let is_public = (is_official && (source.is_docker_hub() || !source.has_account()))
+            || (is_public_host && !source.has_account());
         // An upstream with owned names has delivered only those, even if no registry uses it any more.
         !is_public || !source.owns.patterns().is_empty()
     }

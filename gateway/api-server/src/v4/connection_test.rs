@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_api::{ConnectionTest, ConnectionTestFields, v4};
+use roadstead_api::{ConnectionTest, ConnectionTestFields, check_auth, v4};
 use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -19,7 +19,7 @@ use roadstead_upstream::transport::private_addresses::{NetworkReach, on_behalf_o
 use tracing::info;
 use url::Host;
 
-use super::upstream_credentials::{CredentialChange, UsernamePassword, has_moved};
+use super::upstream_credentials::{CredentialChange, has_moved};
 use super::upstreams::{credentials, permitted};
 use crate::audited_changes::tried;
 use crate::call::SettingsCall;
@@ -82,6 +82,7 @@ fn is_answer(fault: &UpstreamFault) -> bool {
             | UpstreamFault::RateLimited { .. }
             | UpstreamFault::CredentialsRefused(_)
             | UpstreamFault::CredentialsSealed(_)
+            | UpstreamFault::NotRenewed(_)
             | UpstreamFault::RedirectTarget(_)
     )
 }
@@ -92,8 +93,10 @@ async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Re
     let pair = credentials(&call, &fields.connection)?.pair()?;
     permitted_address(&call, &url).await?;
     let mut settings = UpstreamSettings::new("", url);
-    fields.apply_token_host(&mut settings)?;
-    run(call, Target { group: group.id, stored: None, settings, sign_in: signing_in(pair) }).await
+    fields.apply(&mut settings)?;
+    settings.credentials = pair.map(|pair| pair.seal(&call.services.keyring)).transpose()?;
+    check_auth(None, &settings, call.caller.role)?;
+    run(call, Target { group: group.id, stored: None, settings }).await
 }
 
 async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
@@ -102,29 +105,24 @@ async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result
     let keyring = &call.services.keyring;
     let other = fields.connection.parsed_url()?.filter(|url| !stored.url.is_same_address(url));
     let url = other.clone().unwrap_or_else(|| stored.url.clone());
-    let mut settings = UpstreamSettings { ca: stored.ca.clone(), ..UpstreamSettings::new("", url) };
+    let mut settings =
+        UpstreamSettings { ca: stored.ca.clone(), auth: stored.auth.clone(), ..UpstreamSettings::new("", url) };
     settings.token_host.clone_from(&stored.token_host);
-    fields.apply_token_host(&mut settings)?;
+    fields.apply(&mut settings)?;
     let entered = credentials(&call, &fields.connection)?;
     let has_moved = has_moved(stored, &settings, call.caller.role);
-    let sign_in = match entered.amend(stored.credentials.as_ref(), has_moved, keyring) {
-        Ok(CredentialChange::Set(pair)) => signing_in(Some(pair)),
-        Ok(CredentialChange::Cleared) => UpstreamCredentials::Anonymous,
-        Ok(CredentialChange::Kept) => UpstreamCredentials::of(stored.credentials.as_ref(), keyring),
-        // The parameters are valid. A stored password that cannot be decrypted is a test result like any other.
-        Err(ApiError::Sealed(reason)) => UpstreamCredentials::Sealed(reason),
+    settings.credentials = match entered.amend(stored.credentials.as_ref(), has_moved, keyring) {
+        Ok(CredentialChange::Set(pair)) => Some(pair.seal(keyring)?),
+        Ok(CredentialChange::Cleared) => None,
+        // A stored password that cannot be decrypted is a test result like any other.
+        Ok(CredentialChange::Kept) | Err(ApiError::Sealed(_)) => stored.credentials.clone(),
         Err(error) => return Err(error),
     };
+    check_auth(Some(stored), &settings, call.caller.role)?;
     if let Some(url) = &other {
         permitted_address(&call, url).await?;
     }
-    run(call, Target { group: upstream.group, stored: Some(upstream.id), settings, sign_in }).await
-}
-
-fn signing_in(pair: Option<UsernamePassword>) -> UpstreamCredentials {
-    pair.map_or(UpstreamCredentials::Anonymous, |UsernamePassword { username, password }| {
-        UpstreamCredentials::Password { username, password }
-    })
+    run(call, Target { group: upstream.group, stored: Some(upstream.id), settings }).await
 }
 
 /// Refuses a closed IP address. A host name is not resolved here: if a name at a closed address gave 400 and an unknown
@@ -142,7 +140,6 @@ struct Target {
     /// `None` if the upstream does not exist yet.
     stored: Option<UpstreamId>,
     settings: UpstreamSettings,
-    sign_in: UpstreamCredentials,
 }
 
 /// Runs in its own task, so that the test is recorded and counts as running even if the client disconnects.
@@ -152,7 +149,7 @@ async fn run(call: SettingsCall, target: Target) -> Result<Reply, ApiError> {
 }
 
 async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
-    let Target { group, stored, settings, sign_in } = target;
+    let Target { group, stored, settings } = target;
     let upstream = Upstream {
         id: UNSAVED_UPSTREAM,
         group,
@@ -161,13 +158,10 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
     };
-    let mut source = upstream.source();
-    if let UpstreamCredentials::Password { username, password } = &sign_in {
-        // A sign-in that works ends the pause of all upstreams with these credentials.
-        source.credential = call.services.keyring.credential_id(username, password);
-    }
+    // It has the source of all upstreams with these credentials, so a sign-in that works ends their pause.
+    let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), &call.services.keyring);
     let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
-    let mut view = UpstreamView { source, ..UpstreamView::new(upstream, label, sign_in) };
+    let mut view = UpstreamView::new(upstream, label, sign_in);
     let saved = stored.and_then(|id| call.common.snapshots.current().upstream(id));
     if let Some(saved) = saved.filter(|saved| {
         saved.source == view.source && saved.upstream.settings.token_host == view.upstream.settings.token_host

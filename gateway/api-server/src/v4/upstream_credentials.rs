@@ -8,11 +8,13 @@ use roadstead_proto::configuration::upstream::{Credentials, UpstreamSettings};
 
 use crate::error::ApiError;
 
-/// Whether a change would send the stored credentials to another server. A new token host counts unless an admin sets it, because
+/// Whether a change would send the stored credentials to another server. A new token host or role counts unless an admin sets it, because
 /// other callers may not know the password.
 pub(super) fn has_moved(before: &UpstreamSettings, after: &UpstreamSettings, by: Role) -> bool {
     let has_new_token_host = after.token_host.is_some() && after.token_host != before.token_host;
-    !before.url.is_same_address(&after.url) || (has_new_token_host && by != Role::Admin)
+    !before.url.is_same_address(&after.url)
+        || before.auth.method != after.auth.method
+        || ((has_new_token_host || before.auth != after.auth) && by != Role::Admin)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

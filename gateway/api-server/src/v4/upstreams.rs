@@ -4,6 +4,8 @@ use roadstead_api::{
     self as api, ConnectionFields, RuleChanges, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery,
     UpstreamSpec, UpstreamWithRegistries, secret_parts, v4,
 };
+use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_base::secrets::encryption::Keyring;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Role, TokenHash};
@@ -88,6 +90,7 @@ pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Res
     spec.apply(&mut settings, call.caller.role)?;
     let credentials = credentials(call, &spec.common.connection)?.pair()?;
     settings.credentials = credentials.map(|pair| pair.seal(&call.services.keyring)).transpose()?;
+    api::check_auth(None, &settings, call.caller.role)?;
     permitted(call, &settings.url).await?;
     Ok(settings)
 }
@@ -95,19 +98,20 @@ pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Res
 /// Shorter secrets are not searched for: passwords contain them by chance, and the refusal would help to guess them.
 const OWN_SECRET_MIN: usize = 16;
 
+/// Whether a password contains a token of this server, its secret key, or one of its `other` secrets.
+pub fn has_own_secret(password: &str, snapshot: &Snapshot, keyring: &Keyring, other: &[Secret]) -> bool {
+    let is_own = |text: &str| snapshot.tokens.presented(&TokenHash::of(text)).is_some() || keyring.has_key(text);
+    let mut other = other.iter().map(Secret::expose).filter(|own| own.len() >= OWN_SECRET_MIN);
+    secret_parts::any_part(password, is_own) || other.any(|own| secret_parts::has_secret(password, own))
+}
+
 /// The credentials of a request. Refuses a token or key of this server: a client that reads passwords from places that others name
 /// could send one by mistake, and the upstream would receive it.
 pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Result<CredentialParams, ApiError> {
     // First, because the length bounds the search below.
     let params = CredentialParams::new(fields.clone())?;
     let snapshot = call.common.snapshots.current();
-    let is_own =
-        |text: &str| snapshot.tokens.presented(&TokenHash::of(text)).is_some() || call.services.keyring.has_key(text);
-    let own_secrets = call.services.own_secrets.iter().map(Secret::expose).filter(|own| own.len() >= OWN_SECRET_MIN);
-    let has_own = |password: &str| {
-        secret_parts::any_part(password, is_own)
-            || own_secrets.clone().any(|own| secret_parts::has_secret(password, own))
-    };
+    let has_own = |password| has_own_secret(password, &snapshot, &call.services.keyring, &call.services.own_secrets);
     if fields.password.as_ref().is_some_and(|password| has_own(password.expose())) {
         // The refusal confirms a guess.
         warn!(request = ?call.request, name = call.caller.name().name, "a secret of Roadstead was given as the password of an upstream: replace it unless this caller may know it");
@@ -161,9 +165,11 @@ pub(crate) async fn update_upstream(
         let settings = changed(call, &fields, upstream)?;
         // The admin has shared it for these names. With others, it could take over the images of other groups. Another address can
         // change what the same patterns mean.
-        if !may_claim_names && !settings.shared_policy().owns_the_same(&upstream.settings.shared_policy()) {
+        let owns_others = !settings.shared_policy().owns_the_same(&upstream.settings.shared_policy());
+        if !may_claim_names && (owns_others || settings.host_only != upstream.settings.host_only) {
+            let field = if owns_others { "owns" } else { "host_only" };
             return Err(ApiError::field(
-                "owns",
+                field,
                 "can only be changed by an admin, because other groups use this upstream",
             ));
         }
@@ -192,6 +198,18 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
         CredentialChange::Set(pair) => settings.credentials = Some(pair.seal(keyring)?),
     }
 
+    // Without its keys, an upstream of a cloud would go on with the identity of the machine.
+    if has_moved
+        && upstream.settings.credentials.is_some()
+        && settings.uses_machine()
+        && fields.common.connection.username.is_none()
+    {
+        return Err(ApiError::field(
+            "username",
+            "and password are needed again for this change; empty ones remove the stored keys",
+        ));
+    }
+    api::check_auth(Some(&upstream.settings), &settings, call.caller.role)?;
     if has_moved && call.caller.role != Role::Admin {
         settings.approved = ApprovedSettings::default();
     }

@@ -14,11 +14,14 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Token, TokenHash};
 use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::image::reference::ImageReference;
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
 use crate::oci::mirror_namespace::by_namespace;
+use crate::oci::pull_path::Prefixes;
 use crate::secrets::encryption::{Keyring, Purpose};
 
 /// The configuration at one revision.
@@ -26,6 +29,7 @@ use crate::secrets::encryption::{Keyring, Purpose};
 pub struct Snapshot {
     pub revision: Revision,
     pub registries: HashMap<RegistryId, Arc<RegistryView>>,
+    pub prefixes: Prefixes,
     /// Tokens issued by Roadstead.
     pub tokens: TokenIndex,
     /// Keys for the JWTs that Roadstead issues.
@@ -89,6 +93,8 @@ pub struct RegistryView {
     pub has_rules: bool,
     /// The same registry, reduced to the one upstream that serves a namespace.
     pub namespaces: HashMap<Namespace, Arc<RegistryView>>,
+    /// The same registry without the upstreams that are asked only under their hosts, if it has any.
+    without_host: Option<Arc<RegistryView>>,
 }
 
 /// An upstream with its credentials decrypted, as the registries of one group use it.
@@ -105,6 +111,7 @@ pub struct UpstreamView {
     pub sign_in: UpstreamCredentials,
 }
 
+/// What is stored. For a cloud, these are its keys.
 #[derive(Debug, Clone)]
 pub enum UpstreamCredentials {
     Anonymous,
@@ -141,7 +148,28 @@ impl RegistryView {
             })
             .collect();
         let has_rules = upstreams.iter().any(|view| view.has_rules());
-        Self { registry, label, upstreams, is_narrowed: false, has_rules, namespaces }
+        let whole = Self { registry, label, upstreams, is_narrowed: false, has_rules, namespaces, without_host: None };
+        let asked: Vec<_> =
+            whole.upstreams.iter().filter(|view| !view.upstream.settings.needs_host()).cloned().collect();
+        let without_host = (asked.len() < whole.upstreams.len()).then(|| Arc::new(whole.with_upstreams(asked)));
+        Self { without_host, ..whole }
+    }
+
+    /// The upstreams that are asked for a name with this host, or without one. `None` if none serves the host.
+    pub fn for_host(self: &Arc<Self>, host: Option<&Namespace>) -> Option<&Arc<Self>> {
+        host.map_or(Some(self.without_host.as_ref().unwrap_or(self)), |host| self.namespaces.get(host))
+    }
+
+    /// Splits off the host that a name begins with: a first segment with a dot, as for container engines. If no upstream serves that
+    /// host, one may own the whole name as a repository.
+    pub fn split_host(&self, name: &RepositoryName) -> Option<(Namespace, RepositoryName)> {
+        let (host, rest) = name.as_str().split_once('/').filter(|(host, _)| host.contains('.'))?;
+        let (host, rest): (Namespace, RepositoryName) = (host.parse().ok()?, rest.parse().ok()?);
+        if !self.namespaces.contains_key(&host) && self.upstreams.iter().any(|view| view.policy.owns(name)) {
+            return None;
+        }
+        let official = if host.is_docker_hub() { rest.official() } else { None };
+        Some((host, official.unwrap_or(rest)))
     }
 
     /// The registry reduced to one upstream, which the client named.
@@ -153,13 +181,21 @@ impl RegistryView {
             is_narrowed: true,
             has_rules: upstream.has_rules(),
             namespaces: HashMap::new(),
+            without_host: None,
         }
     }
 
     /// The registry reduced to the upstreams whose rules allow a pull.
     pub fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
         let registry = Arc::clone(&self.registry);
-        Self { registry, label: Arc::clone(&self.label), upstreams, namespaces: HashMap::new(), ..*self }
+        Self {
+            registry,
+            label: Arc::clone(&self.label),
+            upstreams,
+            namespaces: HashMap::new(),
+            without_host: None,
+            ..*self
+        }
     }
 
     /// The namespace that limits a pull by the path of this registry. A registry with a single upstream was configured as a mirror of
@@ -225,6 +261,9 @@ impl Snapshot {
                     (id, Arc::new(RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked)))
                 })
                 .collect(),
+            prefixes: Prefixes(
+                configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
+            ),
             tokens: configuration.tokens.into_iter().collect(),
             signing: SigningKeys::build(configuration.signing_keys, keyring),
             groups,
@@ -246,6 +285,22 @@ fn labels<'a>(
 }
 
 impl Snapshot {
+    /// The name of an image as a pull from this registry reads it. A host that no upstream serves may be Roadstead's own, with a prefix.
+    pub fn locate(&self, view: &RegistryView, image: ImageReference) -> ImageReference {
+        let may_be_own =
+            view.limiting(image.namespace.as_ref()).is_some_and(|host| !view.namespaces.contains_key(host));
+        let image = image.with_prefix(|prefix| self.prefixes.get(prefix).filter(|_| may_be_own)).unwrap_or(image);
+        let host = image.namespace.as_ref();
+        let name = host.map_or(Ok(image.repository.clone()), |host| format!("{host}/{}", image.repository).parse());
+        match name.map(|name| (view.split_host(&name), name)) {
+            Ok((Some((host, repository)), _)) => ImageReference { namespace: Some(host), repository, ..image },
+            Ok((None, repository)) if host.is_some_and(|host| host.as_str().contains('.')) => {
+                ImageReference { namespace: None, repository, ..image }
+            }
+            _ => image,
+        }
+    }
+
     /// The path of a group, for logs and metrics.
     pub fn group_path(&self, id: GroupId) -> String {
         self.groups.get(&id).map_or_else(|| id.to_string(), |group| group.path.clone())

@@ -73,8 +73,25 @@ static CREDENTIALS_REFUSED: Family = Family {
     labels: &[],
     initial: &[NO_LABELS],
 };
-static FAMILIES: &[&Family] =
-    &[&REQUESTS, &BYTES, &HEADERS, &DOWNLOADS, &NOT_SENT, &RATE_LIMIT, &RATE_REMAINING, &BREAKER, &CREDENTIALS_REFUSED];
+static RENEWAL_FAILS: Family = Family {
+    name: "roadstead_upstream_renewal_failing",
+    help: "Whether the last renewal of an upstream's password, at a cloud or from a file, has failed",
+    instrument: Instrument::Gauge,
+    labels: &[],
+    initial: &[NO_LABELS],
+};
+static FAMILIES: &[&Family] = &[
+    &REQUESTS,
+    &BYTES,
+    &HEADERS,
+    &DOWNLOADS,
+    &NOT_SENT,
+    &RATE_LIMIT,
+    &RATE_REMAINING,
+    &BREAKER,
+    &CREDENTIALS_REFUSED,
+    &RENEWAL_FAILS,
+];
 
 /// Clones share the values.
 #[derive(Debug, Clone)]
@@ -132,6 +149,10 @@ impl UpstreamMetrics {
     /// Sets the state of a circuit breaker.
     pub fn breaker(&self, upstream: UpstreamId, circuit: &'static str, level: u64) {
         self.0.set(upstream.0, &BREAKER, [circuit, ""], level);
+    }
+
+    pub fn renewal_fails(&self, upstream: UpstreamId, fails: bool) {
+        self.0.set(upstream.0, &RENEWAL_FAILS, NO_LABELS, fails.into());
     }
 
     /// Sets whether an upstream refuses its stored credentials.

@@ -5,14 +5,16 @@
 //! | `/v2/virtual_registries/container/7/<repository>/…` | image names that contain the prefix |
 //! | `/virtual_registries/container/7/v2/<repository>/…` | mirrors: engines append `/v2/` to the configured address |
 //! | `/v2/<repository>/…` | mirrors of the one registry that the gateway is configured with |
+//!
+//! The prefix of a registry, such as `ci`, may take the place of `virtual_registries/container/7`.
 
+use std::collections::HashMap;
 use std::fmt;
 
+use roadstead_proto::configuration::prefix::{BY_NUMBER, Prefix};
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::RepositoryName;
-
-/// The path of virtual registries below `/v2/`.
-pub const PREFIX: &str = "virtual_registries/container/";
+use roadstead_proto::image::namespace::Namespace;
 
 /// The text is not a valid registry id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +35,7 @@ pub struct ApiBase(pub Option<RegistryId>);
 impl ApiBase {
     /// Splits a path into its base and the rest.
     pub fn split(path: &str) -> (Self, &str) {
-        let registry = path.strip_prefix('/').and_then(|path| path.strip_prefix(PREFIX)).and_then(|below| {
+        let registry = path.strip_prefix('/').and_then(|path| path.strip_prefix(BY_NUMBER)).and_then(|below| {
             let (registry, rest) = below.split_at(below.find('/')?);
             Some((registry_id(registry).ok()?, rest))
         });
@@ -46,13 +48,41 @@ impl ApiBase {
 
 impl fmt::Display for ApiBase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.map_or(Ok(()), |registry| write!(f, "/{PREFIX}{registry}"))
+        self.0.map_or(Ok(()), |registry| write!(f, "/{BY_NUMBER}{registry}"))
+    }
+}
+
+/// The registries by their prefixes, current and former ones. A registry may have been deleted.
+#[derive(Debug, Default)]
+pub struct Prefixes(pub HashMap<Prefix, RegistryId>);
+
+impl Prefixes {
+    pub fn get(&self, prefix: &str) -> Option<RegistryId> {
+        self.0.get(prefix).copied()
+    }
+
+    /// Splits off the prefix that a name begins with. `mirrored` is the `ns` of a request that may be meant for the mirror at `/v2/`:
+    /// its name counts as having a prefix only if it cannot be one of that host.
+    pub fn split(&self, name: &RepositoryName, mirrored: Option<&Namespace>) -> Option<RepositoryAddress> {
+        let (prefix, rest) = name.as_str().split_once('/')?;
+        // Names at Docker Hub have two segments.
+        let is_unmistakable = |host: &Namespace| {
+            rest.split_once('/').is_some_and(|(next, _)| host.is_docker_hub() || next == host.as_str())
+        };
+        let registry = self.get(prefix).filter(|_| mirrored.is_none_or(is_unmistakable))?;
+        Some(RepositoryAddress { registry: Some(registry), repository: rest.parse().ok()? })
+    }
+
+    /// An address without a registry, with that of its prefix if it has one.
+    pub fn locate(&self, address: &RepositoryAddress) -> RepositoryAddress {
+        let by_prefix = address.registry.is_none().then(|| self.split(&address.repository, None));
+        by_prefix.flatten().unwrap_or_else(|| address.clone())
     }
 }
 
 /// Splits a path below `/v2/` into the virtual registry, if it names one, and the rest.
 pub fn split(path: &str) -> Result<(Option<RegistryId>, &str), NoRegistryId> {
-    let Some(below) = path.strip_prefix(PREFIX) else { return Ok((None, path)) };
+    let Some(below) = path.strip_prefix(BY_NUMBER) else { return Ok((None, path)) };
     let (registry, rest) = below.split_once('/').unwrap_or((below, ""));
     Ok((Some(registry_id(registry)?), rest))
 }
@@ -74,7 +104,7 @@ impl RepositoryAddress {
 impl fmt::Display for RepositoryAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.registry {
-            Some(registry) => write!(f, "{PREFIX}{registry}/{}", self.repository),
+            Some(registry) => write!(f, "{BY_NUMBER}{registry}/{}", self.repository),
             None => fmt::Display::fmt(&self.repository, f),
         }
     }

@@ -71,6 +71,10 @@ pub fn not_here(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` does not have it."))
 }
 
+pub fn else_official(repository: &str) -> Step {
+    Step::new(format!("If no upstream has it, the name means {repository} of Docker Hub."))
+}
+
 /// Many registries also deny access to repositories that do not exist.
 pub fn no_access(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` denies access: it does not have it, or Roadstead may not read it there."))

@@ -344,9 +344,10 @@ impl MetadataCache {
         // Without its entry, it is unknown whether an upstream has delivered the tag since.
         for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
             let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
-            if route.upstream == view.upstream.id {
+            let absence = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id);
+            if route.upstream == view.upstream.id && absence.is_none() {
                 cached.set_served(&registry.registry);
-            } else if let Some(absence) = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id)
+            } else if let Some(absence) = absence
                 && Some((route.routing, absence.asked_at)) > known
                 && self.clock.now().age_of(absence.asked_at).is_some()
             {

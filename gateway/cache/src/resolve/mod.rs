@@ -6,6 +6,7 @@
 mod digest;
 mod freshness;
 mod higher_upstreams;
+mod official_images;
 mod refresh_ahead;
 mod result;
 mod stale_if_error;
@@ -34,6 +35,7 @@ use roadstead_proto::limits;
 use tokio_util::task::TaskTracker;
 
 use crate::fetch::manifests::{Manifest, Manifests};
+pub use official_images::{CauseOf, OfficialImages};
 pub use result::Resolved;
 pub use tag::PullForecast;
 use tag::TagResolver;
@@ -47,6 +49,7 @@ const BACKGROUND_REQUESTS_MAX: usize = 8;
 
 /// Resolves references to manifests.
 pub struct Resolver {
+    pub official: OfficialImages,
     tags: TagResolver,
     digests: Arc<DigestResolver>,
 }
@@ -73,6 +76,8 @@ impl Resolver {
         });
         let higher_upstreams =
             Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks: tasks.clone(), slots });
+        let official =
+            OfficialImages { copies: Arc::clone(&copies), stale_timeout: timeouts.stale, tasks: tasks.clone() };
         let tags = TagResolver {
             metrics,
             copies,
@@ -84,7 +89,7 @@ impl Resolver {
             slow_lookups,
             tasks,
         };
-        Self { tags, digests: Arc::new(digests) }
+        Self { official, tags, digests: Arc::new(digests) }
     }
 
     /// Answers from memory only: a fresh tag or a digest. Nearly every pull takes this path, so it never waits. A tag
@@ -113,6 +118,19 @@ impl Resolver {
     /// the answer that there is no signature is stored only with a manifest. A slow lookup continues in the background.
     pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
         drop(tokio::time::timeout(self.tags.stale_timeout, self.digests.resolve(permit, subject, true)).await);
+    }
+
+    /// The permit for the official image, if a name of one word has this manifest only there. Its signatures are there too.
+    pub async fn official_with_subject(&self, permit: &Permit, subject: &Digest) -> Option<Permit> {
+        let reference = Reference::Digest(*subject);
+        for next in [permit, &permit.official(None)?] {
+            if self.official.recorded(permit, &reference).await.is_none()
+                && self.in_memory(permit, &reference).is_none()
+            {
+                self.cache_subject(next, subject).await;
+            }
+        }
+        self.official.recorded(permit, &reference).await
     }
 
     /// What the policy decides on before a resolved manifest is served.

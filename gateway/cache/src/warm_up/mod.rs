@@ -3,7 +3,9 @@
 //! A warm-up finds content as a pull does, but sends it to no client. It begins a download only while few others are running, so
 //! that clients come first.
 
+mod error;
 mod platform;
+mod rate_limit;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Denial, Permit, PermitError, PullTarget};
+use roadstead_access::authorization::{self, Permit, PermitError, PullTarget};
 use roadstead_api::Platform;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::metadata::configuration_watch::Snapshots;
@@ -22,15 +24,16 @@ use roadstead_proto::cache::object::ReferencedObject;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::image::reference::{ImageReference, ImageReferenceError};
-use roadstead_proto::text::shell_word;
+use roadstead_proto::image::reference::ImageReference;
 use roadstead_records::statistics::UsageLog;
 use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::health::by_source::Circuit;
 use tracing::warn;
 
+pub use self::error::WarmUpError;
+use self::rate_limit::within_rate_limit;
 use crate::fetch::blobs::Blobs;
-use crate::fetch::error::FetchError;
+use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::Manifest;
 use crate::fetch::next_upstream::may_be_skipped;
 use crate::metadata_cache::MetadataCache;
@@ -71,47 +74,6 @@ pub struct WarmUpProgress {
     pub stored_bytes: u64,
 }
 
-/// `Display` is for maintainers, as for [`FetchError`].
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum WarmUpError {
-    #[error("this {0}")]
-    NoReference(#[from] ImageReferenceError),
-    #[error("its name has the prefix of another registry, virtual_registries/container/{0}")]
-    OtherRegistry(RegistryId),
-    #[error("no upstream of the registry serves {0}: add one, or mark a mirror of it with `--stands-for {word}`", word = shell_word(.0))]
-    NoUpstream(Namespace),
-    #[error("the registry does not exist, or may not be used")]
-    NoRegistry,
-    #[error("{0}")]
-    Denied(Arc<Denial>),
-    #[error(transparent)]
-    Fetch(#[from] FetchError),
-    #[error("the image has no manifest for {0}")]
-    NoPlatform(String),
-    #[error("the image has more than {MANIFESTS_MAX} manifests for these platforms")]
-    TooManyManifests,
-    #[error("the manifest {0} names neither layers nor further manifests in a form that Roadstead knows")]
-    UnknownManifest(Digest),
-    #[error("the upstream has not confirmed the tag, so the stored image may be outdated; `cache explain` shows why")]
-    Unconfirmed,
-    #[error("the image is stored, but its signatures could not be fetched: {0}")]
-    Signatures(FetchError),
-    #[error("{0} cannot be stored: the object store is full, is too small for it, or does not answer")]
-    NotStored(Digest),
-    #[error("deleted again to make room: the images take more than the storage budget")]
-    Deleted,
-}
-
-impl WarmUpError {
-    /// The error with its cause. Only for the log and for admins.
-    pub fn detail(&self) -> String {
-        match self {
-            Self::Fetch(error) | Self::Signatures(error) => error.detail(),
-            other => other.to_string(),
-        }
-    }
-}
-
 /// What a warm-up downloads, and with whose access.
 #[derive(Debug, Clone, Copy)]
 pub struct WarmUpRequest<'a> {
@@ -126,7 +88,8 @@ pub struct WarmUpRequest<'a> {
 #[derive(Debug)]
 pub struct WarmImage {
     pub progress: WarmUpProgress,
-    permit: Permit,
+    /// For the repository that the name means, at the upstream that has it.
+    pub permit: Permit,
     /// Usually the configuration.
     first_blob: Option<Digest>,
 }
@@ -152,7 +115,7 @@ impl WarmUp {
     ) -> Result<WarmImage, WarmUpError> {
         let name: ImageReference = name.parse()?;
         let reference = name.reference_or_latest();
-        let (permit, Resolved { manifest, upstream, status, .. }) = self.resolve(request, &name, &reference).await?;
+        let (permit, Resolved { manifest, upstream, status, .. }) = self.resolve(request, name, &reference).await?;
         // An image that is kept warm is in use, although no client may pull it for long.
         let repository = permit.repository().clone();
         self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
@@ -186,51 +149,65 @@ impl WarmUp {
                     warn!(upstream = %view.label, repository = %whole.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
                 }
                 // The name of a private image is not sent to upstreams that its pull does not reach.
-                Ok(()) if is_source && view.upstream.settings.credentials.is_some() && !may_be_skipped(view) => break,
+                Ok(()) if is_source && view.upstream.settings.has_account() && !may_be_skipped(view) => break,
                 Ok(()) => {}
             }
         }
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
     }
 
-    /// Finds the first meaning of a name that exists. If none does, the error is that of the first.
+    /// Resolves a name as a pull does, but by new answers of the upstreams.
     async fn resolve(
         &self,
         request: WarmUpRequest<'_>,
-        name: &ImageReference,
+        name: ImageReference,
         reference: &Reference,
     ) -> Result<(Permit, Resolved), WarmUpError> {
+        let snapshot = self.snapshots.current();
+        let view = snapshot.registries.get(&request.registry).ok_or(WarmUpError::NoRegistry)?;
+        let name = snapshot.locate(view, name);
         if let Some(other) = name.registry.filter(|other| *other != request.registry) {
             return Err(WarmUpError::OtherRegistry(other));
         }
-        let snapshot = self.snapshots.current();
-        let view = snapshot.registries.get(&request.registry).ok_or(WarmUpError::NoRegistry)?;
-        let mut first_error = None;
-        for target in PullTarget::of_image(view, name, reference.tag()) {
-            let permit = match authorization::decide(&snapshot, request.principal, target, request.anonymous_pull) {
-                Ok(permit) => permit,
-                Err(PermitError::Rule(denial)) => {
-                    first_error.get_or_insert(WarmUpError::Denied(denial));
-                    continue;
-                }
-                Err(PermitError::UnknownNamespace) => {
-                    return Err(name.namespace.clone().map_or(WarmUpError::NoRegistry, WarmUpError::NoUpstream));
-                }
-                Err(PermitError::UnknownRegistry | PermitError::SignIn) => return Err(WarmUpError::NoRegistry),
-            };
-            let resolved = match reference {
-                Reference::Tag(tag) => self.resolver.checked_tag(&permit, tag).await,
-                Reference::Digest(_) => self.resolver.manifest(&permit, reference).await,
-            };
-            match resolved {
-                Ok(resolved) => return Ok((permit, resolved)),
-                Err(error @ FetchError::NotFound) => {
-                    first_error.get_or_insert(permit.denial().cloned().map_or(error.into(), WarmUpError::Denied));
-                }
-                Err(error) => return Err(error.into()),
+        let target = PullTarget::of_image(view, &name, reference.tag());
+        let decision = authorization::decide(&snapshot, request.principal, target, request.anonymous_pull);
+        let mut permit = decision.map_err(|error| match (error, name.namespace.clone()) {
+            (PermitError::Rule(denial), _) => WarmUpError::Denied(denial),
+            (PermitError::UnknownNamespace, Some(host)) => WarmUpError::NoUpstream(host, request.registry),
+            _ => WarmUpError::NoRegistry,
+        })?;
+        let attempt = |permit| async move { self.manifest(&permit, reference).await };
+        match self.resolver.official.in_order(&mut permit, Some(reference), attempt, |error| Some(error.clone())).await
+        {
+            Ok(resolved) => Ok((permit, resolved)),
+            Err(FetchError::NotFound) if let Some(denial) = permit.denial() => {
+                Err(WarmUpError::Denied(Arc::clone(denial)))
             }
+            Err(FetchError::NotFound)
+                if let (None, Some(full)) = (permit.namespace(), permit.repository().official()) =>
+            {
+                Err(WarmUpError::OneWord(full))
+            }
+            Err(error) => Err(error.into()),
         }
-        Err(first_error.unwrap_or(WarmUpError::NoRegistry))
+    }
+
+    /// Fetches a manifest. A tag is checked with its upstream.
+    async fn manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
+        let request = || async move {
+            match reference {
+                Reference::Tag(tag) => self.resolver.checked_tag(permit, tag).await,
+                Reference::Digest(_) => self.resolver.manifest(permit, reference).await,
+            }
+        };
+        let behind_stale_copy = |resolved: &Resolved| {
+            let view = permit
+                .registry()
+                .upstream(resolved.upstream)
+                .filter(|_| matches!(resolved.status, CacheStatus::Stale { .. }))?;
+            Some(upstream_fault(view, self.client.open_fault(view, Circuit::Manifests, &permit.requester())?))
+        };
+        within_rate_limit(request, behind_stale_copy).await
     }
 
     /// Fetches the manifests that clients of these platforms pull, through any number of indexes.
@@ -250,10 +227,9 @@ impl WarmUp {
             while let Some(digest) = pending.pop() {
                 if !manifests.contains_key(&digest) {
                     if manifests.len() > MANIFESTS_MAX {
-                        return Err(WarmUpError::TooManyManifests);
+                        return Err(WarmUpError::TooManyManifests(MANIFESTS_MAX));
                     }
-                    manifests
-                        .insert(digest, self.resolver.manifest(permit, &Reference::Digest(digest)).await?.manifest);
+                    manifests.insert(digest, self.manifest(permit, &Reference::Digest(digest)).await?.manifest);
                 }
                 let bytes = &manifests[&digest].bytes;
                 let entries = manifest::index_entries(bytes);
@@ -293,10 +269,10 @@ impl WarmUp {
     }
 
     async fn signature(&self, permit: &Permit, tag: &Tag) -> Result<(), WarmUpError> {
-        let tagged = self.resolver.checked_tag(permit, tag).await?.manifest.bytes;
+        let tagged = self.manifest(permit, &Reference::Tag(tag.clone())).await?.manifest.bytes;
         let mut blobs = manifest::remote_blobs(&tagged);
         for referrer in manifest::index_entries(&tagged).into_iter().take(MANIFESTS_MAX) {
-            match self.resolver.manifest(permit, &Reference::Digest(referrer.digest)).await {
+            match self.manifest(permit, &Reference::Digest(referrer.digest)).await {
                 // A fallback tag may list deleted manifests.
                 Err(FetchError::NotFound) => {}
                 found => blobs.extend(manifest::remote_blobs(&found?.manifest.bytes)),
@@ -347,7 +323,7 @@ impl WarmUp {
             if !is_stored && !is_replacement && !self.objects.until_room(size, ROOM_WAIT).await {
                 break;
             }
-            let source = self.blobs.find(permit, digest, &[]).await?;
+            let source = within_rate_limit(|| self.blobs.find(permit, digest, &[]), |_| None).await?;
             let upstream = source.upstream;
             let repository = permit.repository().clone();
             if source.until_stored(&received).await {
@@ -391,8 +367,10 @@ impl WarmUp {
     fn permit_at(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Permit> {
         let snapshot = self.snapshots.current();
         snapshot.registries.iter().find_map(|(registry, view)| {
+            let mut hosts = view.namespaces.iter().filter(|(_, named)| named.upstream(upstream).is_some());
             let view = view.upstream(upstream)?;
-            let target = PullTarget { registry: *registry, namespace: None, repository: repository.clone(), tag: None };
+            let namespace = hosts.next().filter(|_| view.upstream.settings.host_only).map(|(host, _)| host);
+            let target = PullTarget { registry: *registry, namespace, repository: repository.clone(), tag: None };
             // The gateway itself needs no token.
             let permit = authorization::decide(&snapshot, &Principal::Anonymous, target, true).ok()?;
             permit.registry().upstream(upstream).is_some().then(|| permit.at(view))

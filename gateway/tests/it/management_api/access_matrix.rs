@@ -11,7 +11,7 @@ use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, Regist
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::metadata::MetaStore as _;
-use roadstead_proto::metadata::command::{Command, CreateRegistry};
+use roadstead_proto::metadata::command::{Command, CreateRegistry, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use serde_json::{Value, json};
 
@@ -177,6 +177,16 @@ impl ManagementWorld {
             "AC1" => Case::new(About::Everyone, plain, None),
             "CL1" => admins(plain, None),
             "G2" => admins(plain, Some(json!({ "path": format!("g{number}") }))),
+            "VR5" => {
+                for prefix in [format!("old-{number}").parse().ok(), None] {
+                    self.does(Command::UpdateRegistry(UpdateRegistry {
+                        prefix: Some(prefix),
+                        ..UpdateRegistry::of(RegistryId(registry))
+                    }))
+                    .await;
+                }
+                admins(filled(&format!("old-{number}")), None)
+            }
             "G4" => {
                 let made = self.made("/api/v1/groups", json!({ "path": format!("g{number}") })).await;
                 admins(filled(&made.to_string()), None)

@@ -97,7 +97,7 @@ async fn a_registry_is_created_with_all_fields() {
     let office = ManagementWorld::open().await;
     let shown = office.reader().get("/api/v1/registries/1").await;
     assert_eq!((shown.status, &shown.body["anonymous_pull"]), (200, &json!(false)));
-    assert_eq!(shown.body["pull_prefix"], "virtual_registries/container/1");
+    assert_eq!(shown.body["pull_prefix"], "all");
     assert_eq!(shown.body["registry_upstreams"], json!([{ "id": 1, "position": 1, "upstream_id": 1 }]));
     let opened = office.maintainer().patch("/api/v1/registries/1", json!({ "anonymous_pull": true })).await;
     assert_eq!((opened.status, &opened.body["anonymous_pull"]), (200, &json!(true)));

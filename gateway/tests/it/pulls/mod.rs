@@ -5,6 +5,7 @@ mod content_types;
 mod defects;
 pub(crate) mod docker_hub;
 mod listing;
+mod names;
 mod protocol;
 mod ranges;
 mod redirects;

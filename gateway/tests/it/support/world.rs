@@ -22,7 +22,7 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::{Credentials, UpstreamSettings};
 use roadstead_proto::metadata::MetaStore as _;
-use roadstead_proto::metadata::command::{Bootstrap, Command};
+use roadstead_proto::metadata::command::{Bootstrap, Command, UpdateRegistry};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::InMemoryMeta;
@@ -280,6 +280,9 @@ impl World {
             upstreams: self.settings.clone(),
         };
         self.meta.propose(Command::Bootstrap(bootstrap)).await.unwrap();
+        // Tests count the requests for names of one word.
+        let exact = UpdateRegistry { official_images: Some(false), ..UpdateRegistry::of(RegistryId(1)) };
+        self.meta.propose(Command::UpdateRegistry(exact)).await.unwrap();
         self.start_gateway().await;
         self
     }

@@ -1,6 +1,7 @@
 //! Requests to upstreams, and what their answers mean.
 
 mod answer_table;
+mod changing_passwords;
 mod error_kinds;
 mod forbidden_addresses;
 mod loops;

@@ -5,7 +5,6 @@ use axum::Router;
 use axum::response::{Html, IntoResponse as _, Redirect};
 use axum::routing::get;
 use roadstead_api::{FullRegistry, FullUpstream, Image, ImageQuery, v1};
-use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::reference::ImageReference;
 use roadstead_proto::records::story::search_terms::is_request_id;
 
@@ -46,7 +45,8 @@ impl Hit {
     }
 
     fn cached(image: &Image, reference: Option<&str>) -> Self {
-        let name = reference.map_or_else(|| image.image.clone(), |reference| with_reference(&image.image, reference));
+        let name =
+            reference.map_or_else(|| image.pulled_as.clone(), |reference| with_reference(&image.pulled_as, reference));
         Self::image(&name, image.registry_id, &format!("from {}", image.upstream_name))
     }
 
@@ -155,8 +155,11 @@ async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
     Ok(hits)
 }
 
-/// The first meaning of a name that is cached, else its first meaning.
+/// The cached image of that name, or for one word the official one; else the page that tells what a pull would get.
 async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
+    let registries = visit.registries().await?;
+    let prefixed = image.with_prefix(|prefix| FullRegistry::with_prefix(&registries, prefix));
+    let image = prefixed.as_ref().unwrap_or(image);
     let reference = image.reference.as_ref().map(ToString::to_string);
     let name = |repository: &str| match &reference {
         Some(reference) => with_reference(repository, reference),
@@ -166,19 +169,22 @@ async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
         return Ok(Hit::image(&name(image.repository.as_str()), Some(registry.0), "image"));
     }
     let upstreams = visit.upstreams().await?;
-    let settings: Vec<UpstreamSettings> = upstreams.iter().filter_map(FullUpstream::naming).collect();
-    let has_hub = settings.iter().any(UpstreamSettings::is_docker_hub);
-    let meanings = image.repositories(&settings.iter().collect::<Vec<_>>(), has_hub);
-    for repository in &meanings {
-        let cached = images::named(visit, repository.as_str(), 1).await?;
-        if let Some(cached) = cached.images.first() {
-            return Ok(Hit::cached(cached, reference.as_deref()));
-        }
-    }
     let serves_host = |upstream: &&FullUpstream| {
         image.namespace.as_ref().is_some_and(|host| upstream.naming().is_some_and(|settings| settings.serves(host)))
     };
+    let serving: Vec<_> = upstreams.iter().filter(serves_host).map(|upstream| upstream.common.id).collect();
+    let is_meant = |cached: &&Image| {
+        serving.contains(&cached.upstream_id) || serving.is_empty() && cached.pulled_as == cached.image
+    };
+    let official = image.repository.official().filter(|_| image.namespace.is_none());
+    for repository in [&image.repository].into_iter().chain(&official) {
+        let cached = images::named(visit, repository.as_str(), HITS_MAX).await?;
+        if let Some(cached) = cached.images.iter().find(is_meant) {
+            return Ok(Hit::cached(cached, reference.as_deref()));
+        }
+    }
     let registry = upstreams.iter().filter(serves_host).find_map(|upstream| upstream.registry_upstreams.first());
-    let repository = meanings.first().unwrap_or(&image.repository);
-    Ok(Hit::image(&name(repository.as_str()), registry.map(|link| link.registry_id), "not cached"))
+    let host = image.namespace.as_ref().filter(|host| registry.is_some() && !host.as_str().contains(':'));
+    let repository = host.map_or_else(|| image.repository.to_string(), |host| format!("{host}/{}", image.repository));
+    Ok(Hit::image(&name(&repository), registry.map(|link| link.registry_id), "not cached"))
 }

@@ -11,7 +11,7 @@ use roadstead_base::http_exchange::{HttpExchange, HttpRequest, HttpResponse, Ref
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
 use roadstead_base::limits::concurrency::SourceLimits;
 use roadstead_base::memory::ttl_cache::Remembered;
-use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
@@ -26,6 +26,7 @@ use url::{Host, Url};
 use super::challenge::{Challenge, SentChallenge};
 use super::refused_password_backoff::{CredentialGuard, UpstreamAccount};
 use crate::error::{UpstreamAnswer, UpstreamFault, transport_fault};
+use crate::passwords::Passwords;
 use crate::requests::classify_response::StatusResponse;
 use crate::requests::deadline::Deadline;
 use crate::requests::redirect::{self, RedirectChain, is_redirect};
@@ -88,6 +89,7 @@ pub(crate) struct UpstreamTokens {
     pub(crate) timeout: Duration,
     buffers: Arc<BufferBudget>,
     guard: Arc<CredentialGuard>,
+    pub(crate) passwords: Arc<Passwords>,
 }
 
 #[derive(Deserialize)]
@@ -151,9 +153,20 @@ impl UpstreamTokens {
         timeout: Duration,
         guard: Arc<CredentialGuard>,
         buffers: Arc<BufferBudget>,
+        passwords: Arc<Passwords>,
     ) -> Arc<Self> {
         let cache = Remembered::weighed(limits::TOKENS_MEMORY, Arc::clone(&clock), weight);
-        Arc::new(Self { requests, exchange, clock, cache, flights: SingleFlight::default(), timeout, buffers, guard })
+        Arc::new(Self {
+            requests,
+            exchange,
+            clock,
+            cache,
+            flights: SingleFlight::default(),
+            timeout,
+            buffers,
+            guard,
+            passwords,
+        })
     }
 
     /// Answers a challenge, with another token than the `refused` one. An empty `scope` is for a connection test, which
@@ -167,10 +180,9 @@ impl UpstreamTokens {
         deadline: &Deadline,
     ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
         let fresh = |header| Authorization { header, answers: sent.clone(), cached_at: None };
-        let credentials = match &view.sign_in {
-            UpstreamCredentials::Password { username, password } if sent.is_own => Some(basic(username, password)?),
-            _ => None,
-        };
+        let login = if sent.is_own { self.passwords.current(view, scope.is_empty()).await? } else { None };
+        let credentials = login.map(|login| basic(&login.username, &login.password)).transpose()?;
+        credentials.iter().for_each(|header| self.guard.note_password(&view.source, header));
         let Challenge::Bearer { realm, service, .. } = sent.challenge.clone() else {
             let header = credentials.ok_or(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None))?;
             return Ok(UpstreamAnswer::Here(fresh(header)));
@@ -202,8 +214,18 @@ impl UpstreamTokens {
         let registry = settings.url.api("");
         let ca = settings.ca.clone();
         let token_host = settings.token_host.clone();
-        let fetch =
-            TokenFetch { tokens, key, registry, token_host, referred_by: sent.server, credentials, ca, account };
+        let is_cloud = settings.auth.method.is_cloud();
+        let fetch = TokenFetch {
+            tokens,
+            key,
+            registry,
+            is_cloud,
+            token_host,
+            referred_by: sent.server,
+            credentials,
+            ca,
+            account,
+        };
         if scope.is_empty() {
             return Ok(fetch.without_repository().await?.map(fresh));
         }
@@ -221,6 +243,8 @@ struct TokenFetch {
     tokens: Arc<UpstreamTokens>,
     key: TokenKey,
     registry: Url,
+    /// Other hosts in the domain of a cloud belong to other customers.
+    is_cloud: bool,
     token_host: Option<Namespace>,
     referred_by: ReferredBy,
     credentials: Option<HeaderValue>,
@@ -229,6 +253,11 @@ struct TokenFetch {
 }
 
 impl TokenFetch {
+    fn is_trusted(&self, realm: &Url) -> bool {
+        may_see_credentials(&self.registry, self.token_host.as_ref(), realm)
+            && (!self.is_cloud || realm.origin() == self.registry.origin())
+    }
+
     async fn for_repository(&self) -> TokenFetchResult {
         let guard = &self.tokens.guard;
         let signed_in = self.credentials.is_some();
@@ -299,7 +328,7 @@ impl TokenFetch {
         let mut url = redirect::as_written(&self.key.realm)
             .filter(|url| matches!(url.scheme(), "http" | "https"))
             .ok_or_else(|| UpstreamFault::BadAnswer("the token realm is not an http or https URL".to_owned()))?;
-        if self.credentials.is_some() && !may_see_credentials(&self.registry, self.token_host.as_ref(), &url) {
+        if self.credentials.is_some() && !self.is_trusted(&url) {
             return Err(foreign_realm(&url));
         }
         let service = self.key.service.as_deref().map(|service| ("service", service));
@@ -344,7 +373,7 @@ impl TokenFetch {
                 return withheld.filter(|_| is_refused).map_or(Ok(response), Err);
             }
             chain.advance(&response)?;
-            if credentials.is_some() && !may_see_credentials(&self.registry, self.token_host.as_ref(), &chain.url) {
+            if credentials.is_some() && !self.is_trusted(&chain.url) {
                 withheld = Some(foreign_realm(&chain.url));
             }
         }

@@ -6,6 +6,7 @@ use futures::StreamExt as _;
 use http::header::LOCATION;
 use proptest::prelude::*;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress};
+use roadstead_base::metadata::snapshot::UpstreamCredentials;
 use roadstead_base::metrics::UpstreamMetrics;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -81,6 +82,7 @@ fn tokens(exchange: &Arc<Redirecting>) -> (Arc<UpstreamTokens>, Arc<SourceLimits
     let clock = Arc::new(ManualClock::at(Timestamp(1)));
     let metrics = UpstreamMetrics::default();
     let (guard, _refusals) = CredentialGuard::new(Arc::clone(&clock) as Arc<_>, metrics);
+    let passwords = Passwords::new(Arc::clone(exchange) as _, clock.clone(), Box::new(|_| false));
     let tokens = UpstreamTokens::new(
         Arc::clone(&requests),
         Arc::clone(exchange) as _,
@@ -88,6 +90,7 @@ fn tokens(exchange: &Arc<Redirecting>) -> (Arc<UpstreamTokens>, Arc<SourceLimits
         Duration::from_secs(1),
         Arc::new(guard),
         Arc::default(),
+        passwords,
     );
     let upstream = Upstream {
         id: UpstreamId(1),

@@ -14,7 +14,7 @@ use crate::UpstreamClient;
 /// Reads the newest cache entry of each such upstream. Ends if the metadata is unavailable.
 pub async fn load(meta: &dyn MetaStore, snapshot: &Snapshot, client: &UpstreamClient) {
     let views = snapshot.registries.values().flat_map(|registry| &registry.upstreams);
-    let views = views.filter(|view| view.upstream.settings.credentials.is_some());
+    let views = views.filter(|view| view.upstream.settings.has_account());
     for (upstream, view) in views.map(|view| (view.upstream.id, view)).collect::<BTreeMap<_, _>>() {
         let query = EntryQuery { upstream, repository: None, search: None, reserved: false, page: 1, per_page: 1 };
         let Ok(page) = meta.entries(&query, Consistency::Local).await else { return };

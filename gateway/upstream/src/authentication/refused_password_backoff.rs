@@ -16,7 +16,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester, Slot};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Timed;
@@ -99,6 +99,9 @@ struct CredentialState {
     concurrent: usize,
     /// The last refusal since then. It is valid for the pause.
     refusal: Option<Timed<RefusedCredentials>>,
+    /// The password that is sent. A renewal changes it, but not the source.
+    password: Option<HeaderValue>,
+    renewed_at: Option<Monotonic>,
     /// When an upstream with these credentials was last saved.
     saved_at: Timestamp,
 }
@@ -146,6 +149,16 @@ impl CredentialGuard {
     ) -> (Self, mpsc::UnboundedReceiver<RefusedCredentials>) {
         let (refusals, receiver) = mpsc::unbounded_channel();
         (Self { attempts: Cache::new(limits::SOURCES_IN_MEMORY), refusals, clock, metrics }, receiver)
+    }
+
+    /// Notes the password that is about to be sent. The refusal of an earlier one does not apply to it.
+    pub(crate) fn note_password(&self, source: &SourceId, password: &HeaderValue) {
+        let attempts = self.attempts.get_or_default(source);
+        let mut state = attempts.state();
+        if state.password.replace(password.clone()).is_some_and(|earlier| earlier != password) {
+            state.renewed_at = Some(self.clock.monotonic());
+            self.end_pause(&mut state);
+        }
     }
 
     /// Waits until the credentials may be sent. The caller holds the slot until the response is recorded. Fails while
@@ -281,7 +294,9 @@ impl CredentialGuard {
         let pause = match &state.refusal {
             // This sign-in was in progress when another one was refused.
             Some(refusal) if refusal.is_valid(now) => return,
-            Some(refusal) => (refusal.validity * 2).min(LONGEST_PAUSE),
+            Some(refusal) => (refusal.validity * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE),
+            // The request may have had the password before the renewal.
+            None if state.renewed_at.is_some_and(|at| now.since(at) < QUIET) => Duration::from_secs(1),
             None => FIRST_PAUSE,
         };
         let UpstreamAccount { upstream, group, name, label, .. } = account.clone();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, Method, StatusCode};
 use roadstead_base::http_exchange::ReferredBy;
-use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 
@@ -34,7 +34,7 @@ impl SignIn<'_> {
     }
 
     fn has_credentials(&self) -> bool {
-        matches!(self.view.sign_in, UpstreamCredentials::Password { .. })
+        self.view.upstream.settings.has_account()
     }
 
     /// Answers the last challenge of the repository, so that the request needs no 401 first.

@@ -22,7 +22,8 @@ impl LastFailure {
             // The request was not sent.
             Some(fault) if fault.is_own() || matches!(fault, UpstreamFault::Paused { .. }) => {}
             // A denial applies to one image. The credential guard knows how long credentials are refused.
-            None | Some(UpstreamFault::Denied(_) | UpstreamFault::CredentialsRefused(_)) => {
+            None
+            | Some(UpstreamFault::Denied(_) | UpstreamFault::CredentialsRefused(_) | UpstreamFault::NotRenewed(_)) => {
                 drop(self.0.remove(circuit))
             }
             Some(fault) => drop(self.0.insert(circuit, Timed { answer: fault.clone(), at: now, validity: SHOWN_FOR })),

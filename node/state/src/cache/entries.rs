@@ -8,7 +8,7 @@ use roadstead_proto::configuration::registry::{Link, RegionId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, CompletionResult, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
@@ -214,10 +214,34 @@ fn record_tag(
 }
 
 pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Route) -> Result<Outcome, ApplyError> {
-    if context.rows.get(Table::Tags, &table::tag_key(route.upstream, &key.repository, &key.tag))?.is_some() {
+    // The route to an official image may arrive while its manifest is still being stored.
+    let official = key.repository.official().map(|repository| {
+        LeaseKey::Manifest(EntryRef {
+            upstream: route.upstream,
+            repository,
+            reference: Reference::Tag(key.tag.clone()),
+        })
+    });
+    let lease = official.map(|key| read::lease(context.rows, &key)).transpose()?.flatten();
+    if lease.is_some() || leads_to_tag(context, route, &key.repository, &key.tag)? {
         store(context.rows, Table::Routes, &table::route_key(key), route)?;
     }
     Ok(Outcome::Done)
+}
+
+/// Whether the upstream of a route has the tag. The route of a name of one word may lead to the official image.
+pub(crate) fn leads_to_tag(
+    context: &Context<'_>,
+    route: &Route,
+    repository: &RepositoryName,
+    tag: &Tag,
+) -> Result<bool, ApplyError> {
+    for repository in [repository].into_iter().chain(&repository.official()) {
+        if context.rows.get(Table::Tags, &table::tag_key(route.upstream, repository, tag))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Records a further negative answer of an upstream for a tag.

@@ -6,7 +6,7 @@ use roadstead_proto::metadata::command::Bootstrap;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
-use super::upstreams;
+use super::{prefixes, upstreams};
 use crate::rows::store;
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
@@ -22,19 +22,13 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
     context.counters.last_group += 1;
     context.counters.last_registry += 1;
     let group = Group { id: GroupId(context.counters.last_group), path: bootstrap.group_path.clone(), created_at: now };
-    let registry = Registry {
-        id: RegistryId(context.counters.last_registry),
-        group: group.id,
-        name: bootstrap.registry_name.clone(),
-        description: None,
-        anonymous_pull: false,
-        warm_up: None,
-        routing: context.revision,
-        created_at: now,
-        updated_at: now,
-    };
+    let id = RegistryId(context.counters.last_registry);
+    let mut registry = Registry::new(id, group.id, bootstrap.registry_name.clone(), context.revision, now);
+    registry.official_images = true;
+    registry.prefix = prefixes::choose(context, &group, &registry)?;
     store(context.rows, Table::Groups, &id_key(group.id.0), &group)?;
     store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    prefixes::claim(context, &group, &registry)?;
     for (position, settings) in (1..).zip(&bootstrap.upstreams) {
         upstreams::add(context, &registry, position, settings)?;
     }

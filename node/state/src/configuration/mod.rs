@@ -4,6 +4,7 @@ pub(crate) mod first_start;
 pub(crate) mod groups;
 pub(crate) mod identity_providers;
 pub(crate) mod links;
+pub(crate) mod prefixes;
 pub(crate) mod registries;
 pub(crate) mod signing_keys;
 pub mod size_limit;

@@ -1,13 +1,13 @@
 //! Virtual registries.
 
-use roadstead_proto::configuration::registry::{GroupId, GroupRef, Link, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{Group, GroupId, GroupRef, Link, Registry, RegistryId, UpstreamId};
 use roadstead_proto::metadata::command::{CreateRegistry, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::text::DisplayName;
 
-use super::{groups, links, size_limit, upstreams};
-use crate::rows::{load_all, store};
+use super::{groups, links, prefixes, size_limit, upstreams};
+use crate::rows::{load, load_all, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
@@ -28,33 +28,30 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
     if others.len() >= create.at_most {
         return Err(Refusal::TooManyRegistries(create.at_most).into());
     }
-    let (group, new_group) = match existing {
-        Some(group) => (group, None),
-        None => {
-            let new = groups::new(context, &create.group)?;
-            (new.id, Some(new))
-        }
+    let group = match existing {
+        Some(id) => group_row(context, id)?,
+        None => groups::new(context, &create.group)?,
     };
-    let now = context.counters.now;
+
     context.counters.last_registry += 1;
-    let registry = Registry {
-        id: RegistryId(context.counters.last_registry),
-        group,
-        name: create.name.as_str().to_owned(),
+    let id = RegistryId(context.counters.last_registry);
+    let mut registry = Registry {
         description: create.description.as_ref().map(|text| text.as_str().to_owned()),
-        anonymous_pull: false,
-        warm_up: None,
-        routing: context.revision,
-        created_at: now,
-        updated_at: now,
+        ..Registry::new(id, group.id, create.name.as_str().to_owned(), context.revision, context.counters.now)
     };
-    size_limit::check(context, Some(group), None, &registry)?;
-    if let Some(new) = new_group {
-        store(context.rows, Table::Groups, &id_key(new.id.0), &new)?;
+    registry.prefix = prefixes::choose(context, &group, &registry)?;
+    size_limit::check(context, Some(group.id), None, &registry)?;
+    if existing.is_none() {
+        store(context.rows, Table::Groups, &id_key(group.id.0), &group)?;
     }
-    store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    store(context.rows, Table::Registries, &id_key(id.0), &registry)?;
+    prefixes::claim(context, &group, &registry)?;
     context.configuration_changed();
-    Ok(Outcome::RegistryCreated { registry: registry.id, group })
+    Ok(Outcome::RegistryCreated { registry: id, group: group.id })
+}
+
+fn group_row(context: &Context<'_>, id: GroupId) -> Result<Group, ApplyError> {
+    Ok(load(context.rows, Table::Groups, &id_key(id.0))?.ok_or(Refusal::NoGroup(id))?)
 }
 
 fn of_group(context: &Context<'_>, group: GroupId) -> Result<Vec<Registry>, ApplyError> {
@@ -86,6 +83,12 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     if let Some(warm_up) = &update.warm_up {
         registry.warm_up.clone_from(warm_up);
     }
+    registry.official_images = update.official_images.unwrap_or(before.official_images);
+    registry.chosen_prefix = update.prefix.clone().unwrap_or(registry.chosen_prefix);
+    let group = group_row(context, registry.group)?;
+    if update.prefix.is_some() || registry.name != before.name {
+        registry.prefix = prefixes::choose(context, &group, &registry)?;
+    }
     if registry == before {
         return Ok(Outcome::Done);
     }
@@ -96,6 +99,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     registry.updated_at = context.counters.now;
     size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
     store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    prefixes::claim(context, &group, &registry)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

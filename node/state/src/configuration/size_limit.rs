@@ -14,9 +14,10 @@ use crate::table::Table;
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
-const TABLES: [Table; 10] = [
+const TABLES: [Table; 11] = [
     Table::Groups,
     Table::Registries,
+    Table::Prefixes,
     Table::Upstreams,
     Table::Links,
     Table::Tokens,

@@ -119,6 +119,7 @@ pub(crate) fn update(
     size_limit::check(context, Some(before.group), Some(&before), &upstream)?;
     // The rules and owned names also determine which upstreams are asked for a name.
     if source_changed
+        || before.settings.host_only != settings.host_only
         || before.settings.policy() != settings.policy()
         || before.settings.shared_policy() != settings.shared_policy()
     {
@@ -136,10 +137,12 @@ fn check_open_elsewhere(
     before: &Upstream,
     settings: &UpstreamSettings,
 ) -> Result<(), ApplyError> {
-    let account = |settings: &UpstreamSettings| settings.credentials.as_ref().map(|one| one.username.clone());
+    let account = |settings: &UpstreamSettings| {
+        (settings.auth.clone(), settings.credentials.as_ref().map(|one| one.username.clone()))
+    };
     let old = account(&before.settings);
     let new = account(settings);
-    let has_same_access = before.settings.url == settings.url && (new.is_none() || new == old);
+    let has_same_access = before.settings.url == settings.url && (!settings.has_account() || new == old);
     if context.may_open_shared_upstreams || has_same_access {
         return Ok(());
     }

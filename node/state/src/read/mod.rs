@@ -37,6 +37,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         revision,
         groups: load_all(rows, Table::Groups, &[])?,
         registries: load_all(rows, Table::Registries, &[])?,
+        prefixes: load_all(rows, Table::Prefixes, &[])?,
         upstreams: load_all(rows, Table::Upstreams, &[])?,
         links,
         tokens: load_all(rows, Table::Tokens, &[])?,

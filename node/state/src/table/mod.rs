@@ -43,6 +43,7 @@
 //! | 39 | statistics by day | day, series, group, registry, upstream or 0, repository, account, tag, rule; or day, 255, series and perhaps a group | `Counts`; or `RowCount` (`statistics.proto`) | statistics |
 //! | 40 | statistics by half hour | the same | `HalfHourCounts`; or `RowCount` | the same |
 //! | 41 | missing signatures | upstream, repository, signature tag | `TagEntry` | completion |
+//! | 42 | prefixes | the prefix | `PrefixClaim` | configuration |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
@@ -122,6 +123,7 @@ tables! {
     StatisticsByDay = 39 "statistics by day",
     StatisticsByHalfHour = 40 "statistics by half hour",
     MissingSignatures = 41 "missing signatures",
+    Prefixes = 42 "prefixes",
 }
 
 impl Table {

@@ -420,6 +420,8 @@ fn commands_of_the_management_api() {
         at_most: 7,
     };
     let update = |description| UpdateRegistry {
+        prefix: Some("ci".parse().ok()),
+        official_images: Some(true),
         id: RegistryId(1),
         name: Some("n".parse().unwrap()),
         description,
@@ -458,6 +460,7 @@ fn commands_of_the_management_api() {
         Command::UpdateRegistry(update(Some(Some("d".parse().unwrap())))),
         Command::CreateGroup("a/b".parse().unwrap()),
         Command::DeleteGroup(GroupId(2)),
+        Command::ReleasePrefix("old".parse().unwrap()),
         Command::DeleteRegistry(RegistryId(1)),
         Command::PurgeRegistry(RegistryId(1)),
         Command::CreateUpstream { registry: RegistryId(1), settings: upstream_settings, at_most: 7 },

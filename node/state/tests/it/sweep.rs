@@ -85,7 +85,7 @@ fn a_deleted_registry_leaves_no_row_of_its_images() {
 
     let used: Vec<_> = Table::ALL.into_iter().filter(|table| world.rows_in(*table) > 0).map(Table::name).collect();
     // A gateway deletes the retired objects.
-    let others = ["counters", "groups", "sessions", "retired objects", "store usage", "sweep"];
+    let others = ["counters", "groups", "sessions", "retired objects", "store usage", "sweep", "prefixes"];
     assert_eq!(used, others);
 }
 

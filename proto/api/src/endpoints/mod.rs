@@ -300,6 +300,8 @@ impl Operation {
             let mut schema = schema_of::<GroupName>();
             schema["description"] = "The group: its ID, or its path with `/` encoded as `%2F`.".into();
             schema
+        } else if self.path.contains("/prefixes/{id}") {
+            json!({ "type": "string", "maxLength": roadstead_proto::limits::NAME_MAX, "description": "The prefix." })
         } else if self.path.contains("{*id}") {
             json!({ "type": "string", "maxLength": ENTRY_ID_MAX, "description": "The `id` of the entry in the list." })
         } else if self.path.contains("{id}") {

@@ -43,6 +43,8 @@ pub const REPLACE_REGISTRY_UPSTREAMS: Endpoint<u64, UpstreamOrder, FullRegistry>
     "/api/v1/registries/{id}/upstreams",
     "Replace the upstreams of a virtual registry in one step",
 );
+pub const RELEASE_PREFIX: Endpoint<String, (), ()> =
+    Endpoint::delete("VR5", "/api/v1/prefixes/{id}", "Free a former prefix of a virtual registry").role(Role::Admin);
 
 // Upstreams and their rules.
 

@@ -66,6 +66,8 @@ pub struct ImageCounts {
 pub struct Image {
     /// The repository.
     pub image: String,
+    /// Its name in a pull: with the host of the upstream, if it is not found without.
+    pub pulled_as: String,
     /// The upstream.
     pub upstream_id: u64,
     /// The name of the upstream.

@@ -3,22 +3,25 @@ use roadstead_proto::configuration::upstream::UpstreamSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ConnectionFields, UpstreamSpec};
+use super::{AuthFields, ConnectionFields, UpstreamSpec};
 use crate::spec::FieldError;
 
 /// The settings that a connection test uses.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionTestFields {
     #[serde(flatten)]
     pub connection: ConnectionFields,
+    #[serde(flatten)]
+    pub auth: AuthFields,
     /// A host on another domain that may get the credentials as its token endpoint.
     pub token_host: Option<String>,
 }
 
 impl ConnectionTestFields {
-    /// Validates the token host, and writes it to the settings of the test if it is given.
-    pub fn apply_token_host(&self, settings: &mut UpstreamSettings) -> Result<(), FieldError> {
-        UpstreamSpec { token_host: self.token_host.clone(), ..UpstreamSpec::default() }.apply(settings, Role::Reader)
+    /// Validates the token host and `auth`, and writes what is given to the settings of the test.
+    pub fn apply(&self, settings: &mut UpstreamSettings) -> Result<(), FieldError> {
+        UpstreamSpec { token_host: self.token_host.clone(), auth: self.auth.clone(), ..UpstreamSpec::default() }
+            .apply(settings, Role::Reader)
     }
 }
 

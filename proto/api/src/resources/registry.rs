@@ -1,6 +1,9 @@
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{self as domain, RegistryId};
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
+use roadstead_proto::text::shell_word;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -46,6 +49,10 @@ pub struct FullRegistry {
     pub needs_token: bool,
     /// Its upstreams, in lookup order.
     pub registry_upstreams: Vec<RegistryUpstream>,
+    /// The prefix that an admin has set; null if it follows from the name.
+    pub prefix: Option<String>,
+    /// Whether a name of one word that no upstream has means `library/…` at Docker Hub.
+    pub official_images: bool,
     /// The path between host and repository name in an image reference.
     pub pull_prefix: String,
     /// The registries that it mirrors, as named in `?ns=`.
@@ -81,9 +88,29 @@ pub struct RegistryFields {
 pub struct FullRegistryFields {
     /// Whether pulls need no token.
     pub anonymous_pull: Option<bool>,
+    /// Its address, such as `ci` in `cache.example/ci/library/python`; only for admins. Without one, or with an empty text, it follows
+    /// from the name and the group.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub prefix: Option<String>,
+    /// Whether a name of one word that no upstream has means `library/…` at Docker Hub. That hides a missing hardened image.
+    pub official_images: Option<bool>,
     /// Confirms that clients without a token may pull from upstreams of other groups, if the registry uses any. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_shared_upstreams: Option<bool>,
+}
+
+impl FullRegistryFields {
+    /// `Some(None)` if the prefix is to follow from the name.
+    pub fn parsed_prefix(&self) -> Result<Option<Option<Prefix>>, FieldError> {
+        self.prefix.as_deref().map(Prefix::optional).transpose().map_err(spec::invalid("prefix"))
+    }
+}
+
+impl FullRegistry {
+    /// The one of these registries that has a prefix.
+    pub fn with_prefix(all: &[Self], prefix: &str) -> Option<RegistryId> {
+        all.iter().find(|registry| registry.pull_prefix == prefix).map(|registry| RegistryId(registry.common.id))
+    }
 }
 
 /// All settings of a virtual registry. The API takes them in two requests.
@@ -107,6 +134,8 @@ impl Spec for RegistrySpec {
             "name": name.as_str(),
             "description": description.as_ref().map(|text| text.as_str()),
             "anonymous_pull": self.access.anonymous_pull.unwrap_or_default(),
+            "prefix": self.access.parsed_prefix()?.flatten().as_ref().map(Prefix::as_str),
+            "official_images": self.access.official_images.unwrap_or_default(),
         }))
     }
 }
@@ -145,3 +174,12 @@ impl RegistryUpstream {
 pub const UNKNOWN_NAMESPACE: &str = "no upstream of the registry stands for ";
 /// Follows that if the request had no registry in its path.
 pub const WITHOUT_PATH: &str = ", and the path names no registry";
+
+/// The error for a name whose host no upstream of a registry serves.
+pub fn unknown_host(host: &Namespace, registry: u64) -> String {
+    let word = shell_word(host);
+    format!(
+        "{UNKNOWN_NAMESPACE}{host}: add it with `roadstead upstream add {word} --registry {registry} --host-only true`, or mark a \
+         mirror of it with `--stands-for {word}`"
+    )
+}

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rule::Rule;
+use super::upstream_auth::AuthMethod;
 use crate::Time;
 
 /// An upstream. Its password is never returned.
@@ -72,6 +73,14 @@ pub struct FullUpstream {
     pub ca: Option<String>,
     /// The registry that it is a mirror of, such as `docker.io`; null if none.
     pub stands_for: Option<String>,
+    /// Whether it is asked only by pulls that name its host.
+    pub host_only: bool,
+    /// Where its password comes from.
+    pub auth: AuthMethod,
+    /// The role or account that it acts as, or the user name for a file; null if none, and for other groups.
+    pub auth_as: Option<String>,
+    /// The path of its password on each gateway; null if none, and for other groups.
+    pub auth_file: Option<String>,
     /// The host on another domain that may get the credentials as its token endpoint; null if none.
     pub token_host: Option<String>,
     /// Whether its images count as hardened in the adoption report.
@@ -177,12 +186,26 @@ impl From<&domain::Upstream> for Upstream {
     }
 }
 
+impl UpstreamFailure {
+    /// Whether no new password can be obtained. The last one may still be valid.
+    pub fn is_of_renewal(&self) -> bool {
+        self.cause.contains(domain::NOT_RENEWED)
+    }
+}
+
 impl FullUpstream {
+    /// The user or role that it signs in as, for people. `None` if it is anonymous.
+    pub fn account(&self) -> Option<String> {
+        let of_machine = || (self.auth != AuthMethod::Password).then(|| format!("({})", self.auth));
+        self.auth_as.clone().or_else(|| self.common.username.clone()).or_else(of_machine)
+    }
+
     /// Settings with the fields that decide what the name of an image means at this upstream. `None` if one is invalid.
     pub fn naming(&self) -> Option<domain::UpstreamSettings> {
         Some(domain::UpstreamSettings {
             rules: Rule::parse(&self.rules).ok()?,
             owns: OwnedImages::parse(&self.owns).ok()?,
+            host_only: self.host_only,
             stands_for: self.stands_for.as_deref().map(str::parse).transpose().ok()?,
             ..domain::UpstreamSettings::new(&*self.common.name, self.common.url.parse().ok()?)
         })
@@ -205,6 +228,10 @@ impl From<&domain::Upstream> for FullUpstream {
             stands_for: settings.stands_for.as_ref().map(ToString::to_string),
             token_host: settings.token_host.as_ref().map(ToString::to_string),
             hardened: settings.hardened,
+            host_only: settings.host_only,
+            auth: settings.auth.method.into(),
+            auth_as: Some(settings.auth.account.clone()).filter(|text| !text.is_empty()),
+            auth_file: Some(settings.auth.file.clone()).filter(|text| !text.is_empty()),
             counterparts: settings.counterparts.texts(),
             registry_upstreams: Vec::new(),
             failure: None,

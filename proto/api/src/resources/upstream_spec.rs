@@ -21,13 +21,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{FullUpstream, GroupName, OnError, OnNotFound, Rule};
+use super::{AuthFields, FullUpstream, GroupName, OnError, OnNotFound, Rule};
 use crate::schema::LINE;
 use crate::spec::{self, FieldError, Spec, invalid};
 
 /// The maximum of GitLab's database column, some 245,000 years.
 const HOURS_MAX: u64 = i32::MAX as u64;
 const HOUR: u64 = 3600;
+
+/// Part of the refusal of an upstream whose address and account another one of its group has.
+pub const DUPLICATE_UPSTREAM: &str = "already has an upstream with the same credentials";
 
 /// The address of an upstream and the credentials for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -65,6 +68,8 @@ pub struct UpstreamFields {
 pub struct UpstreamSpec {
     #[serde(flatten)]
     pub common: UpstreamFields,
+    #[serde(flatten)]
+    pub auth: AuthFields,
     /// How long a tag stays fresh; 0 means forever. Default: `cache_validity_hours`, which it overrides.
     pub cache_validity_seconds: Option<i64>,
     /// How much longer a tag is served while the upstream fails. Default: 7 days.
@@ -77,6 +82,8 @@ pub struct UpstreamSpec {
     /// The registry that it is a mirror of, such as `docker.io`. An empty text removes it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
+    /// Whether it is asked only by pulls that name its host, such as `PREFIX/ghcr.io/org/app`. Default: false.
+    pub host_only: Option<bool>,
     /// A host on another domain that may get the credentials as its token endpoint. An empty text removes it. Unless an admin sets
     /// it, a new one removes the stored credentials, as a new address does.
     #[schemars(length(max = limits::NAME_MAX))]
@@ -142,6 +149,8 @@ impl UpstreamSpec {
             settings.approved.stands_for = namespace.is_some() && (stays_approved || by == Role::Admin);
             settings.stands_for = namespace;
         }
+        settings.host_only = self.host_only.unwrap_or(settings.host_only);
+        self.auth.apply(&mut settings.auth)?;
         if let Some(host) = &self.token_host {
             settings.token_host = Namespace::optional(host).map_err(invalid("token_host"))?;
         }
@@ -162,6 +171,23 @@ impl UpstreamSpec {
             settings.rules = Rule::parse(rules).map_err(invalid("rules"))?;
         }
         Ok(())
+    }
+
+    /// The upstream of a group that has the same address and user, so that this one would be refused as a duplicate.
+    pub fn duplicate_in<'a>(&self, all: &'a [FullUpstream], group: u64) -> Option<&'a FullUpstream> {
+        let (url, new) = (self.common.connection.parsed_url().ok()??, self.stored().ok()?);
+        all.iter().filter(|one| one.common.group_id == group).find(|one| {
+            let reported = json!(one);
+            one.common.url.parse().is_ok_and(|own| url.is_same_address(&own))
+                && ["username", "auth", "auth_as", "auth_file"].iter().all(|name| reported[name] == new[name])
+        })
+    }
+
+    /// The settings that are neither the default nor those of `existing`, and so would be lost by using that in its place.
+    pub fn differences(&self, existing: &FullUpstream) -> Vec<&'static str> {
+        let (new, reported) = (self.stored().unwrap_or_default(), json!(existing));
+        let differs = |field: &&spec::Field| ![&field.default, &reported[&field.name]].contains(&&new[&field.name]);
+        spec::upstream_settings().filter(differs).map(spec::Field::key).collect()
     }
 
     /// Collects values of [`spec::upstream_settings`], by the names of their fields.

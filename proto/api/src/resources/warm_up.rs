@@ -44,6 +44,10 @@ pub struct ScheduledWarmUp {
 pub struct WarmedImage {
     /// The image, as requested.
     pub image: String,
+    /// The repository that the name means; null until the image is stored.
+    pub repository: Option<String>,
+    /// The name of the upstream that it comes from; null until then.
+    pub upstream: Option<String>,
     /// The digest that it names; null until it is known.
     pub digest: Option<String>,
     /// The size of its layers and configurations.
@@ -59,7 +63,16 @@ pub struct WarmedImage {
 impl WarmedImage {
     /// The last line of an image that could not be downloaded.
     pub fn failed(image: String, error: String) -> Self {
-        Self { image, digest: None, bytes: 0, stored_bytes: 0, is_complete: false, error: Some(error) }
+        Self {
+            image,
+            repository: None,
+            upstream: None,
+            digest: None,
+            bytes: 0,
+            stored_bytes: 0,
+            is_complete: false,
+            error: Some(error),
+        }
     }
 }
 

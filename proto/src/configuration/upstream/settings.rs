@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::auth::{Auth, AuthMethod};
 use super::credentials::{Credentials, Rotation, SourceId};
 use super::url::UpstreamUrl;
 use crate::configuration::counterpart::CounterpartExceptions;
@@ -88,8 +89,9 @@ pub struct UpstreamSettings {
     pub name: String,
     /// Free text.
     pub description: Option<String>,
-    /// Credentials; `None` for anonymous access.
+    /// The stored user name and password.
     pub credentials: Option<Credentials>,
+    pub auth: Auth,
     /// A host outside its domain that gets the credentials if the registry names it as its token endpoint.
     pub token_host: Option<Namespace>,
     /// How long a tag is fresh; zero means forever.
@@ -108,6 +110,8 @@ pub struct UpstreamSettings {
     pub ca: Option<Arc<str>>,
     /// The registry that it is a mirror of.
     pub stands_for: Option<Namespace>,
+    /// Whether it is asked only by pulls that name its host.
+    pub host_only: bool,
     pub approved: ApprovedSettings,
     /// Whether its images count as hardened in reports. Pulls do not depend on it.
     pub hardened: bool,
@@ -133,8 +137,24 @@ impl UpstreamSettings {
 
     /// Whether a registry with these upstreams serves Docker Hub to clients that use its prefix, without saying so: it has a
     /// single upstream, which stands for no other registry.
-    pub fn implies_hub<'a>(mut upstreams: impl ExactSizeIterator<Item = &'a Self>) -> bool {
-        upstreams.len() == 1 && upstreams.all(|only| only.stands_for.is_none())
+    pub fn implies_hub<'a>(upstreams: impl Iterator<Item = &'a Self>) -> bool {
+        let mut upstreams = upstreams.filter(|upstream| !upstream.needs_host());
+        upstreams.next().is_some_and(|only| only.stands_for.is_none()) && upstreams.next().is_none()
+    }
+
+    /// Whether no name without its host reaches it. Those that it owns do, so that no other upstream gets them.
+    pub fn needs_host(&self) -> bool {
+        self.host_only && self.owns.patterns().is_empty()
+    }
+
+    /// Whether it signs in at all.
+    pub fn has_account(&self) -> bool {
+        self.credentials.is_some() || self.auth.method != AuthMethod::Password
+    }
+
+    /// Whether it signs in with the identity of a gateway's machine, or with a file on it.
+    pub fn uses_machine(&self) -> bool {
+        self.auth.method == AuthMethod::File || self.auth.method.is_cloud() && self.credentials.is_none()
     }
 
     /// Its rules and owned names, ready to be evaluated. Pulls use the one in the configuration snapshot.
@@ -152,7 +172,7 @@ impl UpstreamSettings {
     /// The registry and credentials that the upstream is fetched with.
     pub fn source(&self) -> SourceId {
         let credential = self.credentials.as_ref().map(|credentials| credentials.id).unwrap_or_default();
-        SourceId { base: self.url.base(), credential }
+        SourceId { base: self.url.base(), credential: self.auth.identity(credential) }
     }
 
     /// The source of downloaded bytes: upstreams share running downloads only if this is equal. Unlike [`Self::source`], it
@@ -176,13 +196,16 @@ impl UpstreamSettings {
         if let (Some(new), Some(old)) = (&mut self.credentials, &before.credentials) {
             let clamped = |rotation: Rotation| Rotation { at: rotation.at.min(now.at), ..rotation };
             let rotation = if new.is_same_pair(old) { old.rotation.map(clamped) } else { Some(now) };
-            new.rotation = rotation.filter(|_| new.username == old.username && self.url == before.url);
+            // At AWS, the user name is the ID of a key, which changes with the key.
+            let is_same_user = new.username == old.username || self.auth.method == AuthMethod::Aws;
+            new.rotation = rotation.filter(|_| is_same_user && self.auth == before.auth && self.url == before.url);
         }
     }
 
     /// Whether both use the same account, or both are anonymous.
     pub fn is_same_account(&self, other: &Self) -> bool {
         match (&self.credentials, &other.credentials) {
+            _ if self.auth != other.auth => false,
             (Some(one), Some(other)) => one.is_same_pair(other),
             (None, None) => true,
             _ => false,
@@ -201,6 +224,8 @@ impl UpstreamSettings {
             name: name.into(),
             description: None,
             credentials: None,
+            auth: Auth::default(),
+            host_only: false,
             token_host: None,
             validity: limits::TAG_VALIDITY_DEFAULT,
             stale_if_error: STALE_IF_ERROR_DEFAULT,

@@ -4,6 +4,8 @@
 use std::fmt;
 
 use super::{Cause, Story};
+use crate::configuration::prefix::BY_NUMBER;
+use crate::configuration::registry::RegistryId;
 use crate::image::digest::Digest;
 use crate::image::name::Reference;
 use crate::image::reference::{ImageReference, without_command};
@@ -101,13 +103,20 @@ fn images_in_line(line: &str) -> Vec<String> {
     let image = |words: &[&str]| match *words {
         [_, _, word] if let Some(name) = word.strip_prefix("docker://") => Some(name.to_owned()),
         [_, _, word] if word.contains("://") => image_in_url(word),
-        [_, _, word] if word.contains("virtual_registries/container/") => Some(word.to_owned()),
+        [_, _, word] if has_prefix(word) => Some(word.to_owned()),
         [_, "image" | "manifest" | "reference", word]
         | ["manifest", "for", word]
         | ["docker" | "podman", "pull", word] => word.contains([':', '/']).then(|| word.to_owned()),
         _ => None,
     };
     words.windows(3).filter_map(image).collect()
+}
+
+/// Whether a word looks like the full name of an image in a virtual registry.
+fn has_prefix(word: &str) -> bool {
+    let is_full =
+        |image: ImageReference| image.namespace.and(image.reference).is_some() && !image.repository.has_one_segment();
+    word.contains(BY_NUMBER) || word.parse().is_ok_and(is_full)
 }
 
 /// Whether a line in lower case has a phrase of a symptom.
@@ -209,16 +218,20 @@ impl SearchTerms {
         });
         let lower = text.to_lowercase();
         let symptoms = SYMPTOMS.iter().filter(|symptom| lower.lines().any(|line| shows(line, symptom)));
-        let mut images = last(images);
-        // Messages repeat an image without its registry or its tag.
-        let all = images.clone();
-        images.retain(|image| !all.iter().any(|other| other != image && includes(image, other)));
         Self {
             request_ids: last(request_ids.map(str::to_owned)),
-            images,
+            images: most_exact(last(images)),
             digests: last(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms.map(|(symptom, _)| *symptom).collect(),
         }
+    }
+
+    /// Reads the prefixes of registries in the names of the images.
+    #[must_use]
+    pub fn with_prefixes(mut self, registry_of: impl Fn(&str) -> Option<RegistryId>) -> Self {
+        let images = self.images.into_iter().map(|image| image.with_prefix(&registry_of).unwrap_or(image));
+        self.images = most_exact(last(images));
+        self
     }
 
     /// Terms that fit all stories of one repository and, if given, tag.
@@ -309,6 +322,11 @@ impl SearchTerms {
     }
 }
 
+/// Messages repeat an image without its registry or its tag.
+fn most_exact(all: Vec<ImageReference>) -> Vec<ImageReference> {
+    all.iter().filter(|image| !all.iter().any(|other| other != *image && includes(image, other))).cloned().collect()
+}
+
 /// Whether `image` is `other` with some of its parts left out.
 fn includes(image: &ImageReference, other: &ImageReference) -> bool {
     image.repository == other.repository
@@ -320,7 +338,9 @@ fn includes(image: &ImageReference, other: &ImageReference) -> bool {
 fn is_of(image: &ImageReference, story: &Story) -> bool {
     let Some(repository) = story.repository.as_ref().map(|name| name.as_str()) else { return false };
     let named = image.repository.as_str();
-    let is_repository = named == repository || repository.strip_prefix("library/") == Some(named);
+    let without_host = named.split_once('/').filter(|(host, _)| host.contains('.')).map(|(_, rest)| rest);
+    let is_named = |name| name == repository || repository.strip_prefix("library/") == Some(name);
+    let is_repository = is_named(named) || without_host.is_some_and(is_named);
     let is_tag = match (&image.reference, &story.reference) {
         (Some(Reference::Tag(named)), Some(Reference::Tag(tag))) => named == tag,
         _ => true,
@@ -334,10 +354,9 @@ impl fmt::Display for SearchTerms {
         for id in &self.request_ids {
             write!(f, "(request {id}) ")?;
         }
-        for ImageReference { registry, repository, reference, .. } in &self.images {
-            let path = registry.map(|id| format!("virtual_registries/container/{}/", id.0)).unwrap_or_default();
-            let tag = reference.as_ref().and_then(Reference::tag).map(|tag| format!(":{tag}")).unwrap_or_default();
-            write!(f, "(image {path}{repository}{tag}) ")?;
+        for image in &self.images {
+            let reference = image.reference.clone().filter(|reference| reference.tag().is_some());
+            write!(f, "(image {}) ", ImageReference { reference, ..image.clone() })?;
         }
         for digest in &self.digests {
             write!(f, "(digest {digest}) ")?;

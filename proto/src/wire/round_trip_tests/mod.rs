@@ -139,7 +139,8 @@ proptest! {
         let id = RegistryId(a);
         let group = GroupId(b);
         let routing = Revision(c);
-        assert_round_trip(&Registry { id, group, name, description, anonymous_pull, warm_up, routing, created_at, updated_at });
+        let new = Registry::new(id, group, name, routing, created_at);
+        assert_round_trip(&Registry { description, anonymous_pull, warm_up, updated_at, prefix: "ci".parse().ok(), ..new });
         assert_round_trip(&Upstream { id: UpstreamId(a), group, settings, epoch: Epoch(d), created_at, updated_at });
         let PutToken { name, hash, group, role, expires_at } = token;
         assert_round_trip(&Token { id: TokenId(a), name, hash, group, role, created_at, expires_at });

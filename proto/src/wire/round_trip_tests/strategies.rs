@@ -27,7 +27,8 @@ use crate::configuration::rule::{Effect, OwnedImages, Rule, Rules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{
-    ApprovedSettings, Base, CredentialId, Credentials, OnError, OnNotFound, Rotation, SourceId, UpstreamSettings,
+    ApprovedSettings, Auth, AuthMethod, Base, CredentialId, Credentials, OnError, OnNotFound, Rotation, SourceId,
+    UpstreamSettings,
 };
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::{Algorithm, Digest};
@@ -145,6 +146,12 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
             ca: next.then(|| "pem".into()),
             stands_for: gone.then(|| "quay.io".parse().expect("a host")),
             approved: ApprovedSettings { stands_for: gone, hardened: next },
+            host_only: gone,
+            auth: Auth {
+                method: if next { AuthMethod::Aws } else { AuthMethod::File },
+                account: "a".into(),
+                file: "/b".into(),
+            },
             token_host: next.then(|| "git.example:8443".parse().expect("a host")),
             hardened: next,
             counterparts: CounterpartExceptions::parse(&["a:* = b:1", "c = none"][..2 * usize::from(gone)])
@@ -372,7 +379,16 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
     let warm_up = option::of(option::of(warm_up()));
     let update = (any::<u64>(), option::of(name()), description, option::of(any::<bool>()), warm_up).prop_map(
         |(id, name, description, anonymous_pull, warm_up)| {
-            Command::UpdateRegistry(UpdateRegistry { id: RegistryId(id), name, description, anonymous_pull, warm_up })
+            let prefix = anonymous_pull.map(|is_set| "ci".parse().ok().filter(|_| is_set));
+            Command::UpdateRegistry(UpdateRegistry {
+                id: RegistryId(id),
+                prefix,
+                official_images: anonymous_pull,
+                name,
+                description,
+                anonymous_pull,
+                warm_up,
+            })
         },
     );
     let upstream = (any::<u64>(), settings(), any::<usize>()).prop_map(|(registry, settings, at_most)| {
@@ -580,6 +596,8 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
             Refusal::NoIdentityProvider(IdentityProviderId(id)),
             Refusal::NoClaimRule(ClaimRuleId(id)),
             Refusal::PathTaken,
+            Refusal::PrefixInUse(RegistryId(id)),
+            Refusal::PrefixReserved,
             Refusal::FirstGroup,
             Refusal::HasRegistries,
             Refusal::HasUpstreams,

@@ -6,7 +6,7 @@ use super::content::MULTI;
 use super::tools::HOSTS_TOML;
 use crate::support::distribution::{ADDRESS, AS_UPSTREAM, Distribution};
 use crate::support::engines::{DOCKER_SETTINGS, remove_images, start_containerd, start_docker};
-use crate::support::{ADMIN_TOKEN_FILE, GATEWAY, PREFIX};
+use crate::support::{ADMIN_TOKEN_FILE, GATEWAY};
 
 const ENGINES: [&str; 3] = ["docker", "podman", "containerd"];
 
@@ -39,7 +39,7 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead_and_prints_what_
 
     for engine in ENGINES {
         says(&sandbox, "", 0, &format!("--  {engine} "), "it does not pull through Roadstead");
-        says(&sandbox, &pull_with(engine), 0, "ok  pull ", &format!("{PREFIX}/{MULTI}` was served by Roadstead"));
+        says(&sandbox, &pull_with(engine), 0, "ok  pull ", &format!("{GATEWAY}/all/{MULTI}` was served by Roadstead"));
     }
 
     let checks = sandbox.json("roadstead doctor --output json");

@@ -50,7 +50,7 @@ async fn the_commands_and_messages_for_pulls_without_a_token_are_true() {
     as_admin(&sandbox, "upstream rules 1 --set 'deny library/secret'");
     let fails = |cause, image: String| fails_as_documented(&sandbox, cause, &image, Some(""));
     fails("No upstream has the image", format!("{PREFIX}/library/tiny:absent"));
-    fails("The number in the prefix is wrong", format!("{GATEWAY}/virtual_registries/container/9/library/tiny:1"));
+    fails("The prefix is wrong", format!("{GATEWAY}/virtual_registries/container/9/library/tiny:1"));
     fails("A rule denies the image", format!("{PREFIX}/library/secret:1"));
     registry.stop();
     fails("The upstream fails", format!("{PREFIX}/library/uncached:1"));

@@ -125,6 +125,14 @@ async fn pull_in_all_states(client: Client) {
 
     pull_all(PREFIX, other).await;
     assert_eq!(registry.requests().await[requests.len()..], [""; 0], "a full cache sends no request");
+    if client.is_engine() {
+        let multi = expected.iter().find(|image| image.by_tag == MULTI).unwrap();
+        for name in ["all/library/multi:1", "all/docker.io/multi:1", "all/multi:1"] {
+            assert_eq!(client.pull(&sandbox, &format!("{GATEWAY}/{name}")).await, multi.pulled, "{name}");
+        }
+        let later = registry.requests().await.split_off(requests.len());
+        assert!(later.iter().all(|request| !request.contains("library/")), "all forms share the cache: {later:?}");
+    }
 
     registry.stop();
     pull_all(PREFIX, other).await;

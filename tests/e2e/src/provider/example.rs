@@ -18,7 +18,7 @@ fn the_commands_of_the_documentation_run() {
     sandbox.set("TF_CLI_ARGS_apply", "-auto-approve");
     sandbox.set("TF_CLI_ARGS_destroy", "-auto-approve");
     let output = sandbox.run(&page("users/terraform").commands().join("\n"));
-    assert_contains(&output, "Resources: 4 imported, 0 added, 0 changed, 0 destroyed");
+    assert_contains(&output, "Resources: 6 imported, 0 added, 0 changed, 0 destroyed");
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn everything_is_imported_without_a_change_and_can_be_destroyed() {
     let code = export(&world);
     assert!(!code.contains("stored-password"));
     assert_contains(&code, "roadstead_upstream.default_docker_hub.id");
-    assert_contains(&world.apply(), "14 imported, 0 added, 0 changed, 0 destroyed");
+    assert_contains(&world.apply(), "16 imported, 0 added, 0 changed, 0 destroyed");
     world.terraform("destroy -auto-approve");
     assert_eq!(fields(&world.list("tokens"), "name"), ["admin"]);
     assert!(world.list("upstreams").is_empty());
@@ -72,5 +72,5 @@ fn a_maintainer_exports_and_manages_the_own_group() {
     world.edit("every_hours = 2", "every_hours = 3");
     assert_contains(&world.apply(), "5 imported, 0 added, 1 changed, 0 destroyed");
     world.terraform("destroy -auto-approve");
-    assert_eq!(fields(&world.list("upstreams"), "name"), ["docker-hub", "mcr", "quay"]);
+    assert_eq!(fields(&world.list("upstreams"), "name"), ["docker-hub", "mcr", "quay", "ghcr", "kubernetes"]);
 }

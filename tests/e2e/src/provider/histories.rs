@@ -26,6 +26,7 @@ fn upstream_values() -> Value {
         "cache_validity_seconds": [86400, [0, 0], [90, 90]],
         "on_error": ["stop", ["next", "next"]],
         "stands_for": [null, ["Docker.IO", "docker.io"], ["quay.io", "quay.io"]],
+        "host_only": [false, [true, true]],
         "hardened": [false, [true, true], [false, false]],
         "counterparts": [[], [[], []], [["a:*=b:1"], ["a:* = b:1"]]],
         "owns": [[], [[], []], [["a/**", "b"], ["a/**", "b"]]],
@@ -34,7 +35,11 @@ fn upstream_values() -> Value {
 }
 
 fn registry_values() -> Value {
-    json!({ "description": [null, ["", null], ["text", "text"]], "anonymous_pull": [false, [true, true], [false, false]] })
+    json!({
+        "description": [null, ["", null], ["text", "text"]],
+        "anonymous_pull": [false, [true, true], [false, false]],
+        "official_images": [false, [true, true]],
+    })
 }
 
 #[derive(Default)]

@@ -79,3 +79,14 @@ fn objects_of_another_server_with_the_same_ids_are_left_alone() {
     assert_contains(&world.terraform("apply -auto-approve"), "4 added, 0 changed, 0 destroyed");
     assert_eq!(world.get(&ours), theirs);
 }
+
+#[test]
+fn the_pull_prefix_follows_the_name_and_a_chosen_prefix() {
+    let world = World::start();
+    world.write(&format!("{CODE}output \"prefix\" {{ value = roadstead_registry.ci.pull_prefix }}\n"));
+    assert_contains(&world.apply(), "prefix = \"team_ci\"");
+    world.edit("\"ci\"\n  upstream_ids", "\"qa\"\n  upstream_ids");
+    assert_contains(&world.apply(), "prefix = \"team_qa\"");
+    world.edit("  upstream_ids", "  prefix = \"own\"\n  upstream_ids");
+    assert_contains(&world.apply(), "prefix = \"own\"");
+}

@@ -3,6 +3,7 @@
 
 mod certificate;
 mod certificates;
+mod clouds;
 mod registry;
 mod responses;
 mod settings;

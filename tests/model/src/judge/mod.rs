@@ -21,6 +21,8 @@ struct Promise<F> {
 
 type AnswerPromise = Promise<fn(&Case<'_>) -> Option<bool>>;
 
+const NAMES: &str = "Rules, `owns` and groups hold for every form of a name.";
+
 /// Describes the first violation of each promise. `tolerance` is added to all promised times: it is how long the work of
 /// a gateway may take, and a change until it has reached all gateways.
 pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
@@ -36,6 +38,8 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
         let broken = history.statements.iter().find(|statement| check(history, statement, tolerance) == Some(false));
         violations.extend(broken.map(|statement| format!("{name}: {statement}\n  \"{quote}\"")));
     }
+    let forbidden = history.named_pulls.iter().find(|pull| !pull.is_allowed());
+    violations.extend(forbidden.map(|pull| format!("names: {pull:?}\n  \"{NAMES}\"")));
     violations
 }
 
@@ -63,7 +67,7 @@ mod tests {
         ];
         let text = pages.concat().split_whitespace().collect::<Vec<_>>().join(" ");
         let of_answers = safety::PROMISES.iter().chain(availability::PROMISES).map(|promise| promise.quote);
-        let quotes = of_answers.chain(upstream_requests::PROMISES.iter().map(|promise| promise.quote));
+        let quotes = of_answers.chain(upstream_requests::PROMISES.iter().map(|promise| promise.quote)).chain([NAMES]);
         let missing: Vec<_> = quotes.flat_map(|quote| quote.split(" … ")).filter(|part| !text.contains(part)).collect();
         assert!(missing.is_empty(), "change the model together with the documentation: {missing:#?}");
     }

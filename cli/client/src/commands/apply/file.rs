@@ -34,6 +34,8 @@ struct RegistryTable {
     name: String,
     description: Option<String>,
     anonymous_pull: Option<bool>,
+    prefix: Option<String>,
+    official_images: Option<bool>,
     upstreams: Option<Vec<UpstreamEntry>>,
 }
 
@@ -140,10 +142,10 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
 }
 
 fn registry(table: RegistryTable) -> Result<Registry, String> {
-    let RegistryTable { group, name, description, anonymous_pull, upstreams } = table;
+    let RegistryTable { group, name, description, anonymous_pull, prefix, official_images, upstreams } = table;
     let settings = RegistrySpec {
         common: RegistryFields { name: Some(name.clone()), description },
-        access: FullRegistryFields { anonymous_pull, open_shared_upstreams: None },
+        access: FullRegistryFields { anonymous_pull, prefix, official_images, open_shared_upstreams: None },
     };
     settings.stored().map_err(|error| format!("registry `{}`: {error}", shown(&name)))?;
     let group = group.unwrap_or_else(|| GROUP.to_owned());

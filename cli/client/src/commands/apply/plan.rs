@@ -164,9 +164,26 @@ impl Planner<'_> {
                     String::clone,
                 ),
             };
-            let open = desired.settings.access.anonymous_pull.as_ref();
+            let FullRegistryFields { anonymous_pull, prefix, official_images, .. } = &desired.settings.access;
             let mut further = FullRegistryFields {
-                anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, open, ToString::to_string),
+                anonymous_pull: difference.field(
+                    "anonymous_pull",
+                    &current.anonymous_pull,
+                    anonymous_pull.as_ref(),
+                    bool::to_string,
+                ),
+                prefix: difference.field(
+                    "prefix",
+                    &current.prefix.clone().unwrap_or_default(),
+                    prefix.as_ref(),
+                    String::clone,
+                ),
+                official_images: difference.field(
+                    "official_images",
+                    &current.official_images,
+                    official_images.as_ref(),
+                    bool::to_string,
+                ),
                 open_shared_upstreams: None,
             };
             if further.anonymous_pull == Some(true) {

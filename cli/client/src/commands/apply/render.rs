@@ -86,6 +86,8 @@ fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], gr
     line(text, "name", registry.name());
     line(text, "description", registry.common.description.as_deref().unwrap_or_default());
     let _ = writeln!(text, "anonymous_pull = {}", registry.anonymous_pull);
+    line(text, "prefix", registry.prefix.as_deref().unwrap_or_default());
+    let _ = writeln!(text, "official_images = {}", registry.official_images);
     let _ = writeln!(text, "upstreams = [{}]", upstreams.join(", "));
 }
 

@@ -127,11 +127,15 @@ url = \"https://registry-1.docker.io\"
 username = \"me\"
 # password_env = \"…\"
 description = \"\"
+auth = \"password\"
+auth_as = \"\"
+auth_file = \"\"
 cache_validity = \"24h\"
 stale_if_error = \"168h\"
 on_error = \"stop\"
 on_not_found = \"stale\"
 stands_for = \"\"
+host_only = false
 token_host = \"\"
 owns = []
 hardened = false
@@ -143,6 +147,8 @@ group = \"default\"
 name = \"ci\"
 description = \"\"
 anonymous_pull = false
+prefix = \"\"
+official_images = false
 upstreams = [\"hub\"]
 ";
     assert_eq!(file(&actual, Some(1)).unwrap().strip_prefix(HEAD).unwrap(), expected);

@@ -1,21 +1,20 @@
 //! `roadstead cache list` and `roadstead cache delete`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeSet;
 
 use roadstead_api::entry_id::{entry_id, entry_of_id};
-use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1, v4};
-use roadstead_cli_common::api::Api;
+use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, v1, v4};
+use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::reference::{ImageReference, without_registry};
 use serde_json::json;
 
 use crate::error::ClientError;
-use crate::find::{self, Named as _};
+use crate::find::{self, ImageNames, Named as _};
 use crate::names::Names;
 use crate::output::{Column, CommandOutput, cell, rows, size, time, time_or};
 use crate::shared_upstreams;
@@ -65,8 +64,12 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
         }
         None => api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?.into_value(),
     };
-    let search = search.as_deref().map(|search| api.without_own_host(search));
-    if let Some(registry) = search.and_then(|search| search.parse::<ImageReference>().ok()?.registry) {
+    let image_names = ImageNames::load(api).await?;
+    let prefixed =
+        search.as_deref().and_then(|search| image_names.parse(search)).filter(|image| image.registry.is_some());
+    let below_prefix = prefixed.clone().map(|image| ImageReference { registry: None, ..image }.to_string());
+    let search = below_prefix.as_deref().or(search.as_deref()).map(|search| api.without_own_host(search));
+    if let Some(registry) = prefixed.and_then(|image| image.registry) {
         upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry.0));
     }
     let search = search.map(path_part);
@@ -126,21 +129,31 @@ fn path_part(search: &str) -> String {
 }
 
 pub(crate) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let image_names = ImageNames::load(api).await?;
     let mut deleted = Vec::new();
     let mut missing = Vec::new();
     let mut ended = Ok(());
     for image in images.iter().map(|image| api.without_own_host(image)) {
         let before = deleted.len();
-        ended = delete_image(api, image, &mut deleted).await;
+        ended = delete_image(api, &image_names, image, &mut deleted).await;
         if ended.is_err() {
             break;
         }
         if deleted.len() == before {
-            missing.push(image);
+            let word = image_names.parse(image).filter(|image| image.namespace.is_none());
+            let hint =
+                word.and_then(|word| word.repository.official()).map(|full| format!(" (that of Docker Hub is {full})"));
+            missing.push(format!("{image}{}", hint.unwrap_or_default()));
         }
     }
     if !deleted.is_empty() {
-        let text = format!("Deleted cache entries: {}.\n", deleted.len());
+        let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+        let line = |EntryRef { upstream, repository, reference }| {
+            let tag = reference.tag().map(|tag| format!(":{tag}")).unwrap_or_default();
+            format!("{repository}{tag} of upstream {}\n", names.upstream(upstream.0))
+        };
+        let lines: BTreeSet<String> = deleted.iter().filter_map(|id| entry_of_id(id)).map(line).collect();
+        let text = format!("{}Deleted cache entries: {}.\n", String::from_iter(lines), deleted.len());
         say(CommandOutput::new(text, json!({ "deleted": deleted })));
     }
     ended?;
@@ -152,71 +165,37 @@ pub(crate) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOut
     if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
 }
 
-/// Deletes an entry, or an image from the caches of all upstreams, or of those of the registry in its name. Adds the IDs of the
+/// Deletes an entry, or the image that a pull of the name gets from each registry, or from that of its prefix. Adds the IDs of the
 /// deleted entries to `deleted`, without those that went with them.
-async fn delete_image(api: &Api, name: &str, deleted: &mut Vec<String>) -> Result<(), ClientError> {
+async fn delete_image(
+    api: &Api,
+    names: &ImageNames<'_>,
+    name: &str,
+    deleted: &mut Vec<String>,
+) -> Result<(), ClientError> {
     let action = format!("delete {name}");
     if entry_of_id(name).is_some() {
         return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
     }
-    let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
-    let upstreams: Vec<FullUpstream> = api.list(&action, v1::LIST_UPSTREAMS.unfiltered()).await?.into_value();
-    // Registries share upstreams.
-    let mut had_entries = HashMap::new();
-    for upstreams in by_registry(&upstreams, image.registry).values() {
-        for (repository, upstreams) in meanings(&image, upstreams) {
-            let mut is_found = false;
-            for upstream in upstreams {
-                let key = (upstream, repository.clone());
-                if !had_entries.contains_key(&key) {
-                    let before = deleted.len();
-                    let entries = entries(api, &action, upstream, &repository, image.reference.as_ref()).await?;
-                    delete_entries(api, &action, entries, deleted).await?;
-                    had_entries.insert(key.clone(), deleted.len() > before);
-                }
-                is_found |= had_entries[&key];
-            }
-            if is_found {
-                break;
-            }
-        }
+    let image = names.parse(name).ok_or_else(|| ClientError::NoImage(name.to_owned()))?;
+    // All are found first: registries share upstreams, and a deletion can change what the name means.
+    let mut places = BTreeSet::new();
+    for registry in names.registries.iter().filter(|registry| image.registry.is_none_or(|id| id.0 == registry.id())) {
+        let query = ExplanationQuery { registry_id: registry.id(), image: image.to_string() };
+        let explained = match api.call(&action, v1::EXPLAIN.fields(&query)).await {
+            // No upstream of this registry serves the host.
+            Err(ApiError::Refused { .. }) => continue,
+            explained => explained?,
+        };
+        places
+            .extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), explained.repository.clone())));
+    }
+    for (upstream, repository) in places {
+        let Ok(repository) = repository.parse() else { continue };
+        let entries = entries(api, &action, upstream, &repository, image.reference.as_ref()).await?;
+        delete_entries(api, &action, entries, deleted).await?;
     }
     Ok(())
-}
-
-/// The upstreams of each registry, or of `only` one. Those of no registry are listed under `None`.
-fn by_registry(
-    upstreams: &[FullUpstream],
-    only: Option<RegistryId>,
-) -> BTreeMap<Option<RegistryId>, Vec<(UpstreamId, UpstreamSettings)>> {
-    let mut by_registry: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for upstream in upstreams {
-        let linked = upstream.registry_upstreams.iter().map(|link| Some(RegistryId(link.registry_id)));
-        for registry in linked.chain(upstream.registry_upstreams.is_empty().then_some(None)) {
-            by_registry
-                .entry(registry)
-                .or_default()
-                .extend(upstream.naming().map(|settings| (UpstreamId(upstream.id()), settings)));
-        }
-    }
-    by_registry.retain(|registry, _| only.is_none() || *registry == only);
-    by_registry
-}
-
-/// The repositories that a name may mean in a registry, each with the upstreams that may serve it. The first one that is cached is meant.
-fn meanings(
-    image: &ImageReference,
-    upstreams: &[(UpstreamId, UpstreamSettings)],
-) -> Vec<(RepositoryName, Vec<UpstreamId>)> {
-    let settings: Vec<_> = upstreams.iter().map(|(_, settings)| settings).collect();
-    let has_hub = settings.iter().any(|settings| settings.is_docker_hub());
-    let may_serve = |settings: &UpstreamSettings| {
-        // An upstream may be a mirror of Docker Hub without saying so.
-        let may_be_hub = !has_hub && settings.stands_for.is_none();
-        image.namespace.as_ref().is_none_or(|host| settings.serves(host) || host.is_docker_hub() && may_be_hub)
-    };
-    let serving: Vec<_> = upstreams.iter().filter(|(_, settings)| may_serve(settings)).map(|(id, _)| *id).collect();
-    image.repositories(&settings, has_hub).into_iter().map(|repository| (repository, serving.clone())).collect()
 }
 
 /// The IDs of the entries that an image may have at an upstream: one, or all of a repository.
@@ -286,26 +265,6 @@ mod tests {
             ("team/app/blobs/", "team/app/blobs/"),
         ] {
             assert_eq!(path_part(search), part);
-        }
-    }
-
-    #[test]
-    fn a_name_is_deleted_where_a_pull_would_find_it() {
-        let upstream = |id, url: &str| (UpstreamId(id), UpstreamSettings::new("a", url.parse().unwrap()));
-        let both = [upstream(1, "https://internal.example"), upstream(2, "https://docker.io")];
-        for (image, upstreams, expected) in [
-            ("tool:1", &both[..], &[("library/tool", &[1, 2][..]), ("tool", &[1, 2])][..]),
-            ("docker.io/tool", &both, &[("library/tool", &[2])]),
-            ("internal.example/tool", &both, &[("tool", &[1])]),
-            ("docker.io/tool", &both[..1], &[("library/tool", &[1])]),
-        ] {
-            let parsed =
-                |(name, ids): &(&str, &[u64])| (name.parse().unwrap(), ids.iter().copied().map(UpstreamId).collect());
-            assert_eq!(
-                meanings(&image.parse().unwrap(), upstreams),
-                expected.iter().map(parsed).collect::<Vec<_>>(),
-                "{image}"
-            );
         }
     }
 }

@@ -11,11 +11,10 @@ use roadstead_api::{
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
-use roadstead_proto::image::reference::ImageReference;
 
 use self::image_list::without_pull_command;
 use crate::error::ClientError;
-use crate::find::{self, Named as _};
+use crate::find::{ImageNames, Named as _};
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows, size, time};
 use crate::shared_upstreams;
@@ -84,10 +83,8 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             CommandOutput::new(space(&storage, &names), storage.into_json()).and(&shared_upstreams::note(api).await?)
         }
         Command::Explain { image, registry } => {
-            let words = image.join(" ");
-            let image = api.without_own_host(&words);
-            let of_name = image.parse::<ImageReference>().ok().and_then(|image| Some(image.registry?.to_string()));
-            let registry = find::registry(api, registry.or(of_name).as_deref()).await?;
+            let (registry, names) = ImageNames::load(api).await?.in_registry(registry, &[image.join(" ")]).await?;
+            let image = &names[0];
             let query = ExplanationQuery { registry_id: registry.id(), image: image.to_owned() };
             let explanation = api.call(format!("explain {image}"), v1::EXPLAIN.fields(&query)).await?;
             let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;

@@ -4,28 +4,28 @@ use std::collections::HashSet;
 use std::str::FromStr;
 use std::time::Duration;
 
-use roadstead_api::{FullRegistry, ScheduledWarmUp, WARM_UP_IMAGES_MAX, WarmUpFields, WarmUpSpec, WarmedImage, v1};
+use roadstead_api::{ScheduledWarmUp, WARM_UP_IMAGES_MAX, WarmUpFields, WarmUpSpec, WarmedImage, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
-use roadstead_proto::image::reference::ImageReference;
 use serde_json::json;
 
 use super::image_list::ImageList;
 use crate::error::ClientError;
-use crate::find;
+use crate::find::ImageNames;
 use crate::output::{Column, CommandOutput, ProgressLine, cell, optional, rows, size};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Download images before a client pulls them
 
-Images are named as for `docker pull`, and each tag is checked with its upstream. Files can be lists with one image per line, compose files, and Kubernetes \
-manifests as `helm template` or `kustomize build` print them; - reads standard input. Without an image, the command \
+A name means what a pull of it from the registry gets, and each tag is checked with its upstream. Files can be lists with one \
+image per line, compose files, Kubernetes manifests, pipelines of GitLab CI and GitHub Actions, and Dockerfiles. Folders are \
+searched for these; - reads standard input. Without an image, the command \
 shows the images that are downloaded regularly.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Images, or files that name images
+    /// Images, or files and folders that name images
     #[arg(value_name = "IMAGE|FILE")]
     images: Vec<String>,
     /// The registry, by number or name [default: that of a full name, else number 1, or the only one that the token sees]
@@ -43,16 +43,13 @@ pub struct Flags {
 }
 
 pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
-    let ImageList { images, placeholders, unreadable } = ImageList::of(&flags.images);
-    let mut seen = HashSet::new();
-    let images = images.iter().map(|image| api.without_own_host(image)).filter(|image| seen.insert(*image));
-    let images: Vec<String> = images.map(str::to_owned).collect();
-    for placeholder in &placeholders {
-        progress(format_args!("{} is skipped: it is a parameter or a pattern, not an image", cell(placeholder)));
+    let ImageList { images, skipped, unreadable } = ImageList::of(&flags.images);
+    for (text, reason) in &skipped {
+        progress(format_args!("{} is skipped: {}", cell(text), cell(reason)));
     }
-    let of_name = images.iter().find_map(|image| image.parse::<ImageReference>().ok()?.registry);
-    let registry = flags.registry.or_else(|| of_name.map(|id| id.to_string()));
-    let registry: Received<FullRegistry> = find::registry(api, registry.as_deref()).await?;
+    let (registry, mut images) = ImageNames::load(api).await?.in_registry(flags.registry, &images).await?;
+    let mut seen = HashSet::new();
+    images.retain(|image| seen.insert(image.clone()));
     let id = registry.common.id;
     let number = images.len() + unreadable.len();
     let warm_up = WarmUpFields { images, platforms: (!flags.platforms.is_empty()).then_some(flags.platforms) };
@@ -127,8 +124,10 @@ async fn download(api: &Api, registry: u64, fields: &WarmUpFields) -> Result<Vec
     Ok(results)
 }
 
-const COLUMNS: [Column<WarmedImage>; 3] = [
+const COLUMNS: [Column<WarmedImage>; 5] = [
     ("IMAGE", |image| cell(&image.image)),
+    ("REPOSITORY", |image| optional(image.repository.as_ref())),
+    ("UPSTREAM", |image| optional(image.upstream.as_ref())),
     ("SIZE", |image| size(image.bytes)),
     ("RESULT", |image| image.error.as_ref().map_or_else(|| optional(image.digest.as_ref()), cell)),
 ];

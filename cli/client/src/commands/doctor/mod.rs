@@ -94,9 +94,10 @@ impl Check {
 pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
     let (mut checks, registry, names) = server(api, task.registry.as_deref()).await;
     // If the registry is unknown, the snippets are for the one that the first start creates.
-    let number =
-        registry.as_ref().map(|registry| registry.id()).or_else(|| task.registry.as_ref()?.parse().ok()).unwrap_or(1);
-    let address = Address::of(api.address(), number);
+    let address = match &registry {
+        Some(registry) => Address::of_registry(api.address(), registry),
+        None => Address::of(api.address(), task.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1)),
+    };
     let installed: Vec<(Runtime, PathBuf, io::Result<MirrorState>)> = Runtime::ALL
         .into_iter()
         .filter_map(|one| Some((one, one.find(&task.machine)?, one.leads(&task.machine, &address))))
@@ -116,7 +117,7 @@ pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<
         checks.push(Check::new("clients", None, "docker, podman and ctr are not installed"));
     }
     if let Some(name) = &task.pull {
-        let (image, may_be_of_hub) = &namespaces::pulled(api.without_own_host(name), &upstreams)?;
+        let (image, may_be_of_hub) = &namespaces::pulled(api.without_own_host(name), &address, &upstreams)?;
         let chosen = installed.iter().find(|(one, ..)| task.with.is_none_or(|with| with == *one));
         checks.push(match chosen {
             Some((runtime, program, leads)) => {
@@ -133,7 +134,7 @@ pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<
                 } else {
                     runtime.pull_by_prefix(&address, image)
                 };
-                pull::pull(api, number, image, &pull::PullingClient { program, words }).await
+                pull::pull(api, address.registry, image, &pull::PullingClient { program, words }).await
             }
             None => Check::new("pull", false, "the selected client is not installed"),
         });
@@ -230,9 +231,9 @@ async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names
         let says = upstream_failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
         Some(Check::new("upstream", false, says))
     });
-    let ordered = upstreams.filter_map(|FullUpstream { common, owns, .. }| {
-        let has_credentials = common.username.is_some();
-        let owns_names = !owns.is_empty();
+    let ordered = upstreams.filter_map(|upstream @ FullUpstream { common, owns, host_only, .. }| {
+        let has_credentials = upstream.account().is_some();
+        let owns_names = *host_only || !owns.is_empty();
         Some(OrderedUpstream { name: &common.name, url: common.url.parse().ok()?, has_credentials, owns_names })
     });
     let check = |warning| Check::new("order", None, format!("warning: {warning}"));

@@ -3,6 +3,7 @@
 use roadstead_api::{AuditQuery, FullRegistry, FullUpstream, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::rule::ImagePattern;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::namespace::Namespace;
@@ -14,6 +15,7 @@ use crate::error::ClientError;
 use crate::find::Named as _;
 use crate::names;
 use crate::output::{cell, seconds};
+use crate::runtimes::Address;
 use crate::runtimes::HUB;
 
 /// How far back refused mirror requests are reported.
@@ -94,14 +96,21 @@ pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
 }
 
 /// The name below the registry's prefix that a name means, and whether it may be pulled from Docker Hub.
-pub(super) fn pulled(name: &str, upstreams: &[UpstreamSettings]) -> Result<(String, bool), ClientError> {
+pub(super) fn pulled(
+    name: &str,
+    address: &Address,
+    upstreams: &[UpstreamSettings],
+) -> Result<(String, bool), ClientError> {
     let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
+    let image =
+        image.with_prefix(|prefix| (prefix == address.path).then_some(RegistryId(address.registry))).unwrap_or(image);
     let other_host = image.namespace.as_ref().filter(|host| !host.is_docker_hub());
     if let Some(host) = other_host.filter(|host| !upstreams.iter().any(|upstream| upstream.serves(host))) {
-        return Err(ClientError::UnknownHost(host.to_string()));
+        return Err(ClientError::UnknownHost(host.clone(), address.registry));
     }
-    let has_hub = upstreams.iter().any(UpstreamSettings::is_docker_hub);
-    let repository = image.repositories(&upstreams.iter().collect::<Vec<_>>(), has_hub).swap_remove(0);
+    // A port cannot be part of a path.
+    let host =
+        other_host.filter(|host| !host.as_str().contains(':')).map(|host| format!("{host}/")).unwrap_or_default();
     let suffix = without_registry(name).trim_start_matches(|char| !matches!(char, ':' | '@'));
-    Ok((format!("{repository}{suffix}"), other_host.is_none()))
+    Ok((format!("{host}{}{suffix}", image.repository), other_host.is_none()))
 }

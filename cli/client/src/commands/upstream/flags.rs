@@ -103,7 +103,7 @@ impl Settings {
 
 /// The user name and the token host, for tables.
 pub(super) fn account(upstream: &FullUpstream) -> String {
-    let user = upstream.common.username.as_deref().map_or_else(|| UNKNOWN.to_owned(), abbreviated);
+    let user = upstream.account().as_deref().map_or_else(|| UNKNOWN.to_owned(), abbreviated);
     upstream.token_host.iter().fold(user, |user, host| format!("{user} at {}", shown(host)))
 }
 

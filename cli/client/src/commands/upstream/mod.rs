@@ -1,5 +1,6 @@
 //! `roadstead upstream`.
 
+mod add;
 mod flags;
 mod lookup_order;
 mod rules;
@@ -39,13 +40,14 @@ pub enum Command {
         registry: Option<String>,
     },
     /// Create an upstream, as the last one of a registry
+    #[command(long_about = add::long_about())]
     Add {
-        /// Its name
+        /// Its name, its host, or a common registry such as docker-hub, dhi, ghcr or ecr
         name: String,
         /// Its URL, such as `https://registry-1.docker.io`
         // Not `url`: in every command that option is the address of the server.
         #[arg(value_name = "URL")]
-        upstream_url: String,
+        upstream_url: Option<String>,
         /// The registry, by number or name
         #[arg(long, value_name = "REGISTRY")]
         registry: String,
@@ -165,10 +167,10 @@ pub(crate) enum Task {
 pub fn plan(command: Command, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Task, PlanError> {
     Ok(match command {
         Command::Add { name, upstream_url, registry, rules, sign_in, settings } => {
-            let connection = connection(Some(upstream_url), sign_in, false, variable)?;
+            let connection = connection(upstream_url, sign_in, false, variable)?;
             let rules = rules.iter().map(|text| rules::parse(text)).collect::<Result<_, _>>()?;
             let fields = UpstreamSpec { rules: Some(rules), ..settings.fields(Some(name), connection)? };
-            Task::Add { registry, fields }
+            Task::Add { registry, fields: add::complete(fields)? }
         }
         Command::Update { upstream, name, upstream_url, sign_in, settings } => {
             let fields = settings.fields(name, connection(upstream_url, sign_in, true, variable)?)?;
@@ -200,10 +202,9 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
     let output = match task {
         Task::Plain(command) => plain(api, command).await?,
         Task::Add { registry, fields } => {
-            let registry = number::<FullRegistry>(api, &registry).await?;
-            let created = api.call("create the upstream", v1::CREATE_UPSTREAM.id(registry).fields(&fields)).await?;
+            let (created, note) = add::run(api, &registry, &fields).await?;
             let name = identify::<FullUpstream>(api, &created.id().to_string()).await?.name;
-            shown(api, created).await?.and(&format!("\nNext: roadstead upstream test {}\n", shell_word(&name)))
+            shown(api, created).await?.and(&format!("{note}\nNext: roadstead upstream test {}\n", shell_word(&name)))
         }
         Task::Update { upstream, mut fields } => {
             let upstream = own_upstream(api, &upstream).await?;
@@ -224,7 +225,7 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
         }
         Task::Test { upstream, fields } => {
             let upstream = own_upstream(api, &upstream).await?;
-            let fields = ConnectionTestFields { connection: fields, token_host: None };
+            let fields = ConnectionTestFields { connection: fields, ..ConnectionTestFields::default() };
             let test = api
                 .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
                 .await?;
@@ -342,7 +343,9 @@ const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("ON ERROR", |upstream, _| cell(upstream.on_error)),
     ("ON 404", |upstream, _| cell(upstream.on_not_found)),
     ("HARDENED", |upstream, _| yes_or_no(upstream.hardened)),
-    ("OWNS", |upstream, _| joined(&upstream.owns)),
+    ("OWNS", |upstream, _| {
+        joined(upstream.owns.iter().map(String::as_str).chain(upstream.host_only.then_some("(by host)")))
+    }),
     ("RULES", |upstream, _| upstream.rules.len().to_string()),
 ];
 

@@ -6,7 +6,7 @@ output "server" {
 
 output "pull_prefix" {
   description = "Prefix of the image names of the first virtual registry."
-  value       = "${var.hostname}/virtual_registries/container/1/"
+  value       = "${var.hostname}/all/"
 }
 
 output "admin_token_secret_arn" {

@@ -46,7 +46,7 @@ async fn pulled(
     PulledQuery { registry_id, image, since_ms }: PulledQuery,
 ) -> Result<Reply, ApiError> {
     let image: ImageReference = image.parse().map_err(|_| ApiError::invalid("image"))?;
-    let repositories = [image.repository_at_docker_hub(), image.repository.clone()];
+    let repositories = Vec::from_iter(image.repository.official().into_iter().chain([image.repository.clone()]));
     let registry = call.registry(&call.configuration().await?, registry_id)?;
     let now = call.common.clock.now();
     let mut pulled = false;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization;
 use roadstead_api::{self as api, CauseCount, Step, Story, Why, WhyQuery, v1};
+use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
@@ -35,9 +36,13 @@ fn account(caller: &AuthenticatedPrincipal) -> String {
     caller.name().with_kind(caller.name().account)
 }
 
-fn query_of(now: Timestamp, WhyQuery { text, cause, limit }: WhyQuery) -> Result<StoryQuery, ApiError> {
+fn query_of(
+    now: Timestamp,
+    snapshot: &Snapshot,
+    WhyQuery { text, cause, limit }: WhyQuery,
+) -> Result<StoryQuery, ApiError> {
     let text = text.unwrap_or_default();
-    let terms = SearchTerms::of(&text);
+    let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix));
     if terms.is_empty() && !text.trim().is_empty() {
         return Err(ApiError::field("text", "has no request ID, no image and no known message of a client"));
     }
@@ -55,13 +60,13 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 }
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
-    let query = query_of(call.common.clock.now(), query)?;
+    let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
     let (found, is_complete) = search(&call, query.clone()).await;
     Reply::json(&answer(&query.terms, found, is_complete, Some(&call.caller)))
 }
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
-    let query = query_of(call.common.clock.now(), query)?;
+    let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
     if !query.terms.is_specific() && query.terms.cause_at_client().is_none() && !query.terms.is_unauthorized() {
         return Err(ApiError::Unauthorized);
     }

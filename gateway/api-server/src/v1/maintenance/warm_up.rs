@@ -41,7 +41,10 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
         for name in fields.image_names() {
             match warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await {
                 Ok(image) => {
-                    progress.send(&warmed(&name, &image.progress, true)).await;
+                    let repository = Some(image.permit.repository().to_string());
+                    let upstream =
+                        image.permit.registry().upstreams.first().map(|view| view.upstream.settings.name.clone());
+                    progress.send(&WarmedImage { repository, upstream, ..warmed(&name, &image.progress, true) }).await;
                     stored.push((name, image));
                 }
                 Err(error) => progress.send(&failed(&call, name, &error)).await,
@@ -59,6 +62,8 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
 fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage {
     WarmedImage {
         image: image.to_owned(),
+        repository: None,
+        upstream: None,
         digest: Some(state.digest.to_string()),
         bytes: state.bytes,
         stored_bytes: state.stored_bytes,

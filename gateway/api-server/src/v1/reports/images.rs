@@ -115,8 +115,13 @@ pub(super) fn shown(
     let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == *id);
     let links = configuration.links.iter().filter(|link| link.upstream == *id);
     let registries = links.filter_map(|link| configuration.registries.iter().find(|one| one.id == link.registry));
+    let looks_like_host = repository.as_str().split_once('/').is_some_and(|(first, _)| first.contains('.'));
+    let hosts =
+        upstream.filter(|one| one.settings.needs_host() || looks_like_host).map(|one| one.settings.namespaces());
+    let host = hosts.and_then(|mut hosts| hosts.find(|host| !host.as_str().contains(':')));
     Image {
         image: repository.to_string(),
+        pulled_as: host.map_or_else(|| repository.to_string(), |host| format!("{host}/{repository}")),
         upstream_id: id.0,
         upstream_name: upstream.map(|upstream| upstream.settings.name.clone()).unwrap_or_default(),
         registry_id: registries.filter(|one| call.caller.can_see(one.group)).map(|one| one.id.0).min(),

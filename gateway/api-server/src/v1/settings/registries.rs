@@ -1,9 +1,10 @@
-//! Virtual registries with the settings that the contract does not have: VR1 to VR4.
+//! Virtual registries with the settings that the contract does not have: VR1 to VR5.
 
 use roadstead_access::authorization;
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, UpstreamOrder, v1};
 use roadstead_base::oci::mirror_namespace::by_namespace;
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{Registry, UpstreamId};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
@@ -20,6 +21,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(v1::SHOW_REGISTRY, show),
         Route::with(v1::UPDATE_REGISTRY, update),
         Route::with(v1::REPLACE_REGISTRY_UPSTREAMS, replace_upstreams),
+        Route::new(v1::RELEASE_PREFIX, release_prefix),
     ]
 }
 
@@ -30,7 +32,9 @@ fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry)
         anonymous_pull: registry.anonymous_pull,
         needs_token: !authorization::is_open(registry, call.common.anonymous_pull.is_possible()),
         registry_upstreams: RegistryUpstream::list(configuration, registry.id),
-        pull_prefix: format!("virtual_registries/container/{}", registry.id),
+        pull_prefix: registry.pull_prefix(),
+        prefix: registry.chosen_prefix.as_ref().map(Prefix::to_string),
+        official_images: registry.official_images,
         mirrors: mirrors(configuration, registry),
         default_mirror: call.services.mirror_registry == Some(registry.id),
     }
@@ -63,11 +67,40 @@ async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
 
 async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply, ApiError> {
     let registry = call.registry(&call.configuration().await?, call.id())?;
-    let FullRegistryFields { anonymous_pull, open_shared_upstreams } = fields;
-    let command = Command::UpdateRegistry(UpdateRegistry { anonymous_pull, ..UpdateRegistry::of(registry.id) });
+    let FullRegistryFields { anonymous_pull, official_images, open_shared_upstreams, .. } = fields;
+    let prefix = fields.parsed_prefix()?;
+    if let Some(new) = prefix.as_ref().filter(|new| **new != registry.chosen_prefix) {
+        check_prefix(&call, new.as_ref())?;
+    }
+    let command = Command::UpdateRegistry(UpdateRegistry {
+        anonymous_pull,
+        prefix,
+        official_images,
+        ..UpdateRegistry::of(registry.id)
+    });
     let (_, configuration) = call.change_openly(command, open_shared_upstreams.unwrap_or_default()).await?;
     let registry = call.registry(&configuration, registry.id.0)?;
     Reply::json(&full(&call, &configuration, &registry))
+}
+
+fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiError> {
+    let reason = if call.caller.role != Role::Admin {
+        "can only be set by an admin, because all groups share these names"
+    } else if call.services.mirror_registry.is_some() && prefix.is_some_and(Prefix::may_be_hub_account) {
+        "could be an account at Docker Hub, and would take its requests from clients that use Roadstead as a mirror; choose one \
+         with `-` or with at most 3 letters, or set mirror_registry to 0"
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::field("prefix", reason))
+}
+
+async fn release_prefix(call: SettingsCall) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    let mut claims = call.configuration().await?.prefixes.into_iter();
+    let claim = claims.find(|claim| call.id == claim.prefix.as_str()).ok_or(ApiError::NotFound)?;
+    call.change(Command::ReleasePrefix(claim.prefix)).await?;
+    Ok(Reply::empty())
 }
 
 /// No pull sees a list between the old and the new one.

@@ -70,6 +70,7 @@ fn shown(
     };
     if !call.caller.can_see(upstream.group) {
         shown.registry_upstreams.retain(is_visible);
+        (shown.auth_as, shown.auth_file) = (None, None);
     }
     shown
 }

@@ -60,6 +60,7 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         UpstreamFault::Connection(text)
         | UpstreamFault::ForbiddenAddress(text)
         | UpstreamFault::CredentialsSealed(text)
+        | UpstreamFault::NotRenewed(text)
         | UpstreamFault::ForeignRealm(text)
         | UpstreamFault::Redirect(text)
         | UpstreamFault::Damaged(text)
@@ -89,6 +90,7 @@ fn fault_from(m: pb::Failed) -> UpstreamFault {
         }
         ("credentials_refused", Some(status)) => UpstreamFault::CredentialsRefused(status),
         ("credentials_sealed", _) => UpstreamFault::CredentialsSealed(m.message),
+        ("credentials_not_renewed", _) => UpstreamFault::NotRenewed(m.message),
         ("foreign_realm", _) => UpstreamFault::ForeignRealm(m.message),
         ("redirect_target", Some(status)) => UpstreamFault::RedirectTarget(status),
         ("redirect", _) => UpstreamFault::Redirect(m.message),

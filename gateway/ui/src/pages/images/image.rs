@@ -8,7 +8,7 @@ use roadstead_api::{
 use roadstead_proto::image::name::{Reference, RepositoryName};
 
 use super::forecast::{self, Reason};
-use super::{in_registry, split_reference, with_reference};
+use super::{split_reference, with_reference};
 use crate::components::{Bar, Command, Excerpt, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -53,16 +53,39 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let registries = visit.registries().await?;
     let registry = choose_registry(&visit, &registries, repository).await?;
     let id = registry.common.id;
-    let query = ImageDetailsQuery { image: repository.to_owned() };
-    let (details, failure) = match visit.api.call(v1::SHOW_IMAGE.id(id).fields(&query)).await {
+    let details_of = async |repository: &str| match visit
+        .api
+        .call(v1::SHOW_IMAGE.id(id).fields(&ImageDetailsQuery { image: repository.to_owned() }))
+        .await
+    {
         Ok(details) => (details, None),
         Err(error) => (ImageDetails::default(), Some(error)),
     };
-    let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
-    let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
-    let name = with_reference(repository, reference);
-    let query = ExplanationQuery { registry_id: id, image: in_registry(id, &name) };
-    let explained = visit.api.call(v1::EXPLAIN.fields(&query)).await?;
+    let (mut details, mut failure) = details_of(repository).await;
+    // Logs and reports link to a repository without its host.
+    let pulled_as = details.stored.iter().map(|stored| stored.pulled_as.as_str()).min_by_key(|name| name.len());
+    let pulled_as = pulled_as.unwrap_or(repository).to_owned();
+    let explain = |details: &ImageDetails| {
+        let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
+        let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
+        v1::EXPLAIN.fields(&ExplanationQuery { registry_id: id, image: with_reference(&pulled_as, reference) })
+    };
+    let mut explained = visit.api.call(explain(&details)).await?;
+    if explained.repository != repository {
+        (details, failure) = details_of(&explained.repository).await;
+    }
+    // Another host may have a repository of the same name.
+    let is_asked = |id| explained.upstreams.iter().any(|upstream| upstream.id == id);
+    details.stored.retain(|stored| is_asked(stored.upstream_id));
+    details.tags.retain(|tag| is_asked(tag.upstream_id));
+    if reference.is_none() {
+        explained = visit.api.call(explain(&details)).await?;
+    }
+    let name = if pulled_as.contains('/') {
+        explained.image.clone()
+    } else {
+        with_reference(&explained.repository, &explained.reference)
+    };
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
         visit: &visit,
@@ -94,6 +117,11 @@ async fn choose_registry<'a>(
 }
 
 impl ImagePage<'_> {
+    /// With its host, if the name has one.
+    fn repository(&self) -> &str {
+        split_reference(self.name).0
+    }
+
     fn address(&self, name: &str) -> String {
         ImageName::address(name, Some(self.registry.common.id))
     }
@@ -103,7 +131,7 @@ impl ImagePage<'_> {
     }
 
     fn address_of(&self, tag: &ImageTag) -> String {
-        self.address(&with_reference(&self.explained.repository, &tag.tag))
+        self.address(&with_reference(self.repository(), &tag.tag))
     }
 
     fn audit_address(&self, team: &str) -> String {

@@ -111,7 +111,7 @@ impl ListPage<'_> {
 
     /// An image of an upstream that no registry uses has no page.
     fn name(&self, image: &Image) -> ImageName {
-        let name = ImageName::new(&image.image);
+        let name = ImageName::new(&image.pulled_as);
         if image.registry_id.is_some() { name.linked(image.registry_id) } else { name }
     }
 

@@ -34,8 +34,3 @@ fn split_reference(name: &str) -> (&str, Option<&str>) {
     let parts = name.split_once('@').or_else(|| name.split_once(':'));
     parts.map_or((name, None), |(repository, reference)| (repository, Some(reference)))
 }
-
-/// The name with the path of a registry. The API adds no `library/` to it, and takes no part of it for a host.
-fn in_registry(registry: u64, name: &str) -> String {
-    format!("virtual_registries/container/{registry}/{name}")
-}

@@ -10,7 +10,7 @@ use http::StatusCode;
 use roadstead_api::{Image, ImageDetailsQuery, ImagePurgeFields, WarmUpFields, WarmedImage, v1};
 use tokio::sync::Semaphore;
 
-use super::{in_registry, split_reference, with_reference};
+use super::{split_reference, with_reference};
 use crate::api::Api;
 use crate::browser::local_target;
 use crate::components::{Excerpt, ImageName, Question, Sign};
@@ -37,9 +37,9 @@ struct Chosen<'a> {
 impl Chosen<'_> {
     fn name(&self) -> String {
         match self.reference {
-            Some(digest) if digest.contains(':') => format!("{}@{}", self.stored.image, short_id(digest)),
-            Some(tag) => with_reference(&self.stored.image, tag),
-            None => self.stored.image.clone(),
+            Some(digest) if digest.contains(':') => format!("{}@{}", self.stored.pulled_as, short_id(digest)),
+            Some(tag) => with_reference(&self.stored.pulled_as, tag),
+            None => self.stored.pulled_as.clone(),
         }
     }
 }
@@ -133,9 +133,10 @@ async fn download_again(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Res
         let Some(id) = stored.registry_id else { continue };
         let query = ImageDetailsQuery { image: stored.image.clone() };
         let details = visit.api.call(v1::SHOW_IMAGE.id(id).fields(&query)).await?;
-        let tags = details.tags.iter().take(TAGS_MAX).map(|tag| &tag.tag);
+        let tags =
+            details.tags.iter().filter(|tag| tag.upstream_id == stored.upstream_id).take(TAGS_MAX).map(|tag| &tag.tag);
         let references = tags.chain(details.newest_digest.iter().filter(|_| details.tags.is_empty()));
-        let names = references.map(|reference| with_reference(&stored.image, reference));
+        let names = references.map(|reference| with_reference(&stored.pulled_as, reference));
         by_registry.entry(id).or_default().extend(names);
     }
     download(visit, by_registry, next).await
@@ -185,8 +186,7 @@ fn downloads_of(group: u64) -> Arc<Semaphore> {
 
 /// Returns each name with the last line about it.
 async fn warm_up(api: &Api, registry: u64, names: Vec<String>) -> Result<Vec<(String, WarmedImage)>> {
-    let images: Vec<String> = names.iter().map(|name| in_registry(registry, name)).collect();
-    let fields = WarmUpFields { images, platforms: None };
+    let fields = WarmUpFields { images: names.clone(), platforms: None };
     let mut lines = api.lines(v1::WARM_UP.id(registry).fields(&fields)).await?;
     let mut last = BTreeMap::new();
     while let Ok(Some(line)) = lines.next().await {
@@ -194,7 +194,7 @@ async fn warm_up(api: &Api, registry: u64, names: Vec<String>) -> Result<Vec<(St
     }
     let result = |name: String| {
         let unreported = || WarmedImage::failed(name.clone(), "the download was interrupted".to_owned());
-        let line = last.get(&in_registry(registry, &name)).cloned().unwrap_or_else(unreported);
+        let line = last.get(&name).cloned().unwrap_or_else(unreported);
         (name, line)
     };
     Ok(names.into_iter().map(result).collect())

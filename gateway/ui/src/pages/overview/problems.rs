@@ -47,6 +47,8 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
     let name = &upstream.common.name;
     let (verb, causes): (_, &[Cause]) = if failure.refuses_credentials {
         ("refuses our password", &[Cause::UpstreamCredentials])
+    } else if failure.is_of_renewal() {
+        ("gets no new password", &[Cause::UpstreamCredentials])
     } else {
         ("does not answer as it should", &[Cause::UpstreamUnavailable, Cause::UpstreamTimeout, Cause::RateLimit])
     };
@@ -77,7 +79,10 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
     };
     Problem {
         sign: Sign::Bad,
-        headline: format!("Some pulls fail: the upstream “{name}” {verb}."),
+        headline: format!(
+            "Some pulls {}fail: the upstream “{name}” {verb}.",
+            if failure.is_of_renewal() && failed.is_none() { "will " } else { "" }
+        ),
         fact,
         consequence: format!("{cause} Cached images are still served."),
         actions,

@@ -4,8 +4,8 @@ use askama::Template;
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{
-    ConnectionFields, FullUpstream, GroupName, LinkFields, Registry, RegistryFields, SharedLinkFields, UpstreamFields,
-    UpstreamSpec, v1, v4,
+    ConnectionFields, FullUpstream, GroupName, KNOWN_REGISTRIES, KnownRegistry, LinkFields, Registry, RegistryFields,
+    SharedLinkFields, UpstreamFields, UpstreamSpec, v1, v4,
 };
 use roadstead_proto::configuration::secret::Secret;
 
@@ -15,22 +15,9 @@ use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::visit::Visit;
 
-struct PublicUpstream {
-    name: &'static str,
-    label: &'static str,
-    url: &'static str,
+fn public_upstreams() -> impl Iterator<Item = &'static KnownRegistry> {
+    KNOWN_REGISTRIES.iter().filter(|known| !known.is_cloud())
 }
-
-const DHI: PublicUpstream =
-    PublicUpstream { name: "dhi", label: "Docker Hardened Images (dhi.io)", url: "https://dhi.io" };
-
-/// In the order in which they are asked.
-const PUBLIC_UPSTREAMS: [PublicUpstream; 4] = [
-    PublicUpstream { name: "docker-hub", label: "Docker Hub", url: "https://registry-1.docker.io" },
-    PublicUpstream { name: "mcr", label: "Microsoft (mcr.microsoft.com)", url: "https://mcr.microsoft.com" },
-    PublicUpstream { name: "quay", label: "Quay (quay.io)", url: "https://quay.io" },
-    DHI,
-];
 
 pub fn routes() -> Router {
     Router::new().route("/ui/registries/new", get(show).post(create))
@@ -68,7 +55,7 @@ async fn create(visit: Visit) -> Result {
         Err(error) => return render(&visit, Form::refused(form, error)?).await,
     };
     let mut notice = format!("“{}” was created.", registry.name);
-    for public in PUBLIC_UPSTREAMS.iter().filter(|public| form.has(public.name)) {
+    for public in public_upstreams().filter(|public| form.has(public.name)) {
         if let Err(error) = add(&visit, registry.id, public, &existing).await {
             notice += &format!(" {} could not be added: {}.", public.name, error.message);
         }
@@ -78,7 +65,9 @@ async fn create(visit: Visit) -> Result {
 
 async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -> Result<Registry> {
     let form = &visit.form;
-    if form.has(DHI.name) && DHI.among(existing).is_none() && !(form.has("username") && form.has("password")) {
+    if public_upstreams().any(|public| public.hardened && form.has(public.name) && among(public, existing).is_none())
+        && !(form.has("username") && form.has("password"))
+    {
         return Err(PageError::field(
             "password",
             "dhi.io answers only with the user name and token of a Docker account",
@@ -88,29 +77,28 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
     visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields)).await
 }
 
-impl PublicUpstream {
-    fn among(&self, existing: &[FullUpstream]) -> Option<u64> {
-        existing
-            .iter()
-            .find(|upstream| upstream.common.url.trim_end_matches('/') == self.url)
-            .map(|upstream| upstream.common.id)
-    }
+fn among(public: &KnownRegistry, existing: &[FullUpstream]) -> Option<u64> {
+    existing.iter().find(|upstream| upstream.common.url == public.url).map(|upstream| upstream.common.id)
 }
 
 /// An upstream that the group already has is used again, with its cache and its credentials.
-async fn add(visit: &Visit, registry_id: u64, public: &PublicUpstream, existing: &[FullUpstream]) -> Result<()> {
-    if let Some(upstream_id) = public.among(existing) {
+async fn add(visit: &Visit, registry_id: u64, public: &KnownRegistry, existing: &[FullUpstream]) -> Result<()> {
+    if let Some(upstream_id) = among(public, existing) {
         let link = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };
         return visit.api.call(v1::CREATE_LINK.fields(&link)).await.map(drop);
     }
-    let is_dhi = public.name == DHI.name;
-    let credential = |name| visit.form.optional(name).filter(|_| is_dhi);
+    let credential = |name| visit.form.optional(name).filter(|_| public.hardened);
     let connection = ConnectionFields {
         url: Some(public.url.to_owned()),
         username: credential("username"),
         password: credential("password").map(Secret::new),
     };
     let common = UpstreamFields { connection, name: Some(public.name.to_owned()), ..UpstreamFields::default() };
-    let fields = UpstreamSpec { common, hardened: Some(is_dhi), ..UpstreamSpec::default() };
+    let fields = UpstreamSpec {
+        common,
+        hardened: Some(public.hardened),
+        host_only: Some(public.host_only),
+        ..UpstreamSpec::default()
+    };
     visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await.map(drop)
 }

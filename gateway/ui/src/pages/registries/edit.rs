@@ -38,6 +38,8 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let values = Fields::default()
         .with("name", &registry.common.name)
         .with("description", registry.common.description.as_deref().unwrap_or_default())
+        .with("prefix", registry.prefix.as_deref().unwrap_or_default())
+        .with("official_images", registry.official_images)
         .with("anonymous_pull", registry.anonymous_pull);
     visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form: Form::new(values) })
 }
@@ -59,11 +61,15 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
         description: Some(form.text("description").to_owned()),
     };
     visit.api.call(v4::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
-    if form.has("anonymous_pull") != registry.anonymous_pull {
-        let fields = FullRegistryFields {
-            anonymous_pull: Some(!registry.anonymous_pull),
-            open_shared_upstreams: form.parsed("open_shared_upstreams"),
-        };
+    let changed = |name, before| Some(form.has(name)).filter(|now| *now != before);
+    let fields = FullRegistryFields {
+        anonymous_pull: changed("anonymous_pull", registry.anonymous_pull),
+        official_images: changed("official_images", registry.official_images),
+        prefix: (visit.is_admin() && form.optional("prefix") != registry.prefix)
+            .then(|| form.text("prefix").to_owned()),
+        open_shared_upstreams: form.parsed("open_shared_upstreams"),
+    };
+    if fields != FullRegistryFields::default() {
         visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
     }
     Ok(())

@@ -9,6 +9,7 @@ use roadstead_api::{GroupName, GroupQuery, NewToken, Token, TokenSpec, v1};
 use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::time::Timestamp;
 
 use super::frame::{Headline, TOKENS};
@@ -123,12 +124,10 @@ fn headline(tokens: &[Token], now: Timestamp) -> Headline {
 fn value_page(visit: &Visit, headline: Headline, value: &str) -> Result {
     let login =
         Command::new(format!("echo {value} | docker login {} --username ci --password-stdin", visit.quoted_host()));
-    let pull = visit.form.parsed::<u64>("first_pull_from").map(|registry| {
-        Command::new(format!(
-            "docker pull {}/virtual_registries/container/{registry}/library/alpine:3.20",
-            visit.quoted_host()
-        ))
-    });
+    let pull = visit
+        .form
+        .parsed::<RepositoryName>("first_pull_from")
+        .map(|prefix| Command::new(format!("docker pull {}/{prefix}/library/alpine:3.20", visit.quoted_host())));
     TOKENS.page(visit, &TokenValuePage { headline, value: Command::new(value), login, pull })
 }
 

@@ -4,7 +4,9 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::{FullRegistry, GroupName, LinkFields, SharedLinkFields, v1, v4};
+use roadstead_api::{
+    DUPLICATE_UPSTREAM, FullRegistry, GroupName, KNOWN_REGISTRIES, KnownRegistry, LinkFields, SharedLinkFields, v1, v4,
+};
 
 use super::connection_test::TestResult;
 use super::settings;
@@ -32,7 +34,8 @@ struct AddUpstream<'a> {
 }
 
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    render(&visit, &visit.registry(id).await?, Form::new(settings::defaults()), TestResult::default()).await
+    let values = KnownRegistry::find(visit.query.text("kind")).map_or_else(settings::defaults, settings::defaults_of);
+    render(&visit, &visit.registry(id).await?, Form::new(values), TestResult::default()).await
 }
 
 async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestResult) -> Result {
@@ -75,15 +78,31 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
             return render(&visit, &registry, test.form(form), test).await;
         }
     }
-    let created = match settings::fields(form, None) {
-        Ok(fields) => visit.api.call(v1::CREATE_UPSTREAM.id(id).fields(&fields)).await,
-        Err(error) => Err(error),
-    };
-    match created {
-        Ok(_) => visit
-            .done(&format!("/ui/registries/{id}"), format!("“{}” was added, and is asked last.", form.text("name"))),
+    match create(&visit, &registry).await {
+        Ok(notice) => visit.done(&format!("/ui/registries/{id}"), notice),
         Err(error) => render(&visit, &registry, Form::refused(form, error)?, TestResult::default()).await,
     }
+}
+
+/// Creates the upstream, or uses the one that the group has. Returns the notice.
+async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
+    let fields = settings::fields(&visit.form, None)?;
+    let registry_id = registry.common.id;
+    let duplicate = match visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await {
+        Err(error) if error.message.contains(DUPLICATE_UPSTREAM) => error,
+        created => return Ok(format!("“{}” was added, and is asked last.", created?.common.name)),
+    };
+    let all = visit.upstreams().await?;
+    let existing = fields.duplicate_in(&all, registry.common.group_id).ok_or(duplicate)?;
+    let (upstream_id, name) = (existing.common.id, &existing.common.name);
+    if !fields.differences(existing).is_empty() {
+        return Err(PageError::field("url", format!("the group has this upstream as “{name}”, with other settings")));
+    }
+    if registry.registry_upstreams.iter().all(|link| link.upstream_id != upstream_id) {
+        let link = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };
+        visit.api.call(v1::CREATE_LINK.fields(&link)).await?;
+    }
+    Ok(format!("The group already has this upstream as “{name}”. The registry uses that one, with its cache."))
 }
 
 async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {

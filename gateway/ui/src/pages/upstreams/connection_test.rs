@@ -5,6 +5,7 @@ use axum::response::{Html, IntoResponse as _};
 use http::StatusCode;
 use roadstead_api::endpoints::Endpoint;
 use roadstead_api::{ConnectionFields, ConnectionTest, ConnectionTestFields};
+use roadstead_proto::configuration::upstream::NOT_RENEWED;
 
 use crate::components::{Form, Prose, Sign};
 use crate::error::{PageError, Result};
@@ -56,7 +57,11 @@ impl TestResult {
         connection: &ConnectionFields,
     ) -> Result<Self> {
         let token_host = Some(visit.form.text("token_host").to_owned());
-        let fields = ConnectionTestFields { connection: connection.clone(), token_host };
+        let fields = ConnectionTestFields {
+            connection: connection.clone(),
+            token_host,
+            auth: super::settings::auth(&visit.form),
+        };
         let error = match visit.api.call(endpoint.fields(&fields)).await {
             Ok(test) => test.result.map(|text| text.trim_start_matches("Error: ").to_owned()),
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),
@@ -82,7 +87,9 @@ impl TestResult {
             _ if self.error.contains(TOKEN_HOST) => {
                 Some(PageError::field("token_host", "the upstream signs in at another host"))
             }
-            Some(SIGN_IN) => Some(PageError::field("password", "the upstream refuses this user name or password")),
+            Some(SIGN_IN) if !self.error.contains(NOT_RENEWED) => {
+                Some(PageError::field("password", "the upstream refuses this user name or password"))
+            }
             _ => None,
         };
         Form { values: values.clone(), error: self.refusal.clone().or(refused) }
@@ -113,6 +120,7 @@ impl TestResult {
             CONNECT => format!("{name} cannot be reached with these settings."),
             CERTIFICATE => format!("{name} has a certificate that is not accepted."),
             REGISTRY => format!("{name} does not answer as a registry."),
+            SIGN_IN if self.error.contains(NOT_RENEWED) => format!("{name} gets no password with these settings."),
             SIGN_IN => format!("{name} refuses this sign-in."),
             _ => format!("{name} answers and lets us in."),
         })
@@ -125,7 +133,7 @@ fn steps_before(error: &str) -> usize {
         Some(401 | 403) => SIGN_IN,
         Some(_) => REGISTRY,
         None if error.contains("invalid peer certificate") => CERTIFICATE,
-        None if error.contains(TOKEN_HOST) => SIGN_IN,
+        None if error.contains(TOKEN_HOST) || error.contains(NOT_RENEWED) => SIGN_IN,
         None => CONNECT,
     }
 }

@@ -1,7 +1,9 @@
 //! The form's values from an upstream, and the fields of the API from the form (pure).
 
 use roadstead_api::spec::{Field, FieldKind, upstream_settings};
-use roadstead_api::{ConnectionFields, FullUpstream, UpstreamSpec};
+use roadstead_api::{
+    AuthFields, AuthMethod, ConnectionFields, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec,
+};
 use roadstead_proto::configuration::secret::Secret;
 use serde_json::{Map, Value, json};
 
@@ -17,6 +19,14 @@ pub const ON_ERROR: &[(&str, &str)] = &[
 pub const ON_NOT_FOUND: &[(&str, &str)] = &[
     ("stale", "Serve it for 24 more hours – jobs keep running"),
     ("gone", "Stop serving it – deletions apply at once"),
+];
+
+pub const AUTH: &[(&str, &str)] = &[
+    ("password", "The form above"),
+    ("file", "A file on each gateway"),
+    ("aws", "AWS, for Amazon ECR"),
+    ("google", "Google, for Artifact Registry"),
+    ("azure", "Azure, for Container Registry"),
 ];
 
 /// The settings that the form shows without "More settings".
@@ -37,6 +47,35 @@ pub fn has_folded_error(form: &Form) -> bool {
 
 pub fn defaults() -> Fields {
     settings().fold(Fields::default(), |values, field| values.with(&field.name, text(field, &field.default)))
+}
+
+/// The values for a common registry.
+pub fn defaults_of(known: &KnownRegistry) -> Fields {
+    let own = json!({ "auth": known.auth, "host_only": known.host_only, "hardened": known.hardened });
+    let url = if known.is_cloud() { "" } else { known.url };
+    let values = Fields::default().with("kind", known.name).with("name", known.name).with("url", url);
+    settings().fold(values, |values, field| {
+        values.with(&field.name, text(field, own.get(&field.name).unwrap_or(&field.default)))
+    })
+}
+
+/// The common registry that a form is for.
+pub fn known(form: &Form) -> Option<&'static KnownRegistry> {
+    let of_cloud =
+        KNOWN_REGISTRIES.iter().find(|known| known.is_cloud() && known.auth.name() == form.values.text("auth"));
+    of_cloud.or_else(|| KnownRegistry::find(form.values.text("kind")).filter(|known| !known.is_cloud()))
+}
+
+pub fn is_cloud(form: &Form) -> bool {
+    known(form).is_some_and(KnownRegistry::is_cloud)
+}
+
+pub fn auth(form: &Fields) -> AuthFields {
+    AuthFields {
+        auth: AuthMethod::ALL.iter().copied().find(|method| method.name() == form.text("auth")),
+        auth_as: Some(form.text("auth_as").to_owned()),
+        auth_file: Some(form.text("auth_file").to_owned()),
+    }
 }
 
 pub fn values(upstream: &FullUpstream) -> Fields {
@@ -120,6 +159,10 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSp
     }
     let mut spec = UpstreamSpec::from_values(changes).map_err(PageError::internal)?;
     spec.common.connection = connection(form, stored);
+    if spec.auth.auth.is_some() {
+        // A new method resets the fields that belong to it.
+        spec.auth = auth(form);
+    }
     spec.common.name = Some(form.text("name").to_owned());
     Ok(spec)
 }
@@ -131,7 +174,10 @@ mod tests {
     /// Saving the form would reset a setting that it lacks.
     #[test]
     fn the_form_has_a_control_for_every_setting() {
-        let template = include_str!("../../../templates/upstreams/fields.html");
+        let template = concat!(
+            include_str!("../../../templates/upstreams/fields.html"),
+            include_str!("../../../templates/upstreams/main_fields.html")
+        );
         for field in settings() {
             assert!(template.contains(&format!("(\"{}\", ", field.name)), "fields.html lacks {}", field.name);
         }

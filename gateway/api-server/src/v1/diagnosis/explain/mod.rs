@@ -9,8 +9,7 @@ use std::sync::Arc;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Denial, Permit, PermitError, PullTarget};
 use roadstead_api::{
-    self as api, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, Rule, Time, UNKNOWN_NAMESPACE,
-    Verdict, v1,
+    self as api, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, Rule, Time, Verdict, v1,
 };
 use roadstead_base::metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_base::telemetry::steps;
@@ -86,7 +85,8 @@ async fn explain(
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.common.snapshots.current();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
-    let (repository, explained, digests) = explain_name(&call, &snapshot, view, &named, &reference).await?;
+    let (repository, explained, digests) =
+        explain_name(&call, &snapshot, view, &snapshot.locate(view, named), &reference).await?;
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
     let references: Vec<_> = digests.into_iter().map(Reference::Digest).chain([reference.clone()]).collect();
     let last_failure = if may_see { last_failure(&call, registry.id, &repository, &references).await } else { None };
@@ -108,39 +108,46 @@ async fn explain(
     Reply::json(&body)
 }
 
-/// Explains the first meaning of a name that is cached, else its first meaning. Also returns the digests of the image's parts.
+/// Explains the image that a pull of a name gets, as far as that is known. Also returns the digests of the image's parts.
 async fn explain_name(
     call: &DiagnosisCall,
     snapshot: &Snapshot,
-    view: &RegistryView,
+    view: &Arc<RegistryView>,
     image: &ImageReference,
     reference: &Reference,
 ) -> Result<(RepositoryName, Explanation, Vec<Digest>), ApiError> {
     let asker = Principal::Authenticated(call.caller.clone());
-    let mut first = None;
-    for target in PullTarget::of_image(view, image, reference.tag()) {
-        let repository = target.repository.clone();
-        let named = target.namespace.and_then(|namespace| view.namespaces.get(namespace));
-        let permit = match authorization::decide(snapshot, &asker, target, call.common.anonymous_pull.is_possible()) {
-            Ok(permit) => Ok(permit),
-            Err(PermitError::Rule(denial)) => Err(denial),
-            Err(PermitError::UnknownNamespace) => {
-                let host = image.namespace.as_ref().map_or("", |namespace| namespace.as_str());
-                return Err(ApiError::field("image", format!("cannot be pulled: {UNKNOWN_NAMESPACE}{host}")));
-            }
-            Err(PermitError::UnknownRegistry | PermitError::SignIn) => return Err(ApiError::NotFound),
-        };
-        // A name with a host concerns only the upstream that serves the host.
-        let asked = named.map(|named| permit.as_ref().map_or(&**named, Permit::registry)).unwrap_or(view);
-        let findings = find(call, asked, &repository, reference, permit.clone()).await?;
-        let explained = findings.explained(call);
-        let digests = findings.image.digests;
-        if explained.answered_by.is_some() {
-            return Ok((repository, explained, digests));
+    let target = PullTarget::of_image(view, image, reference.tag());
+    let named = view.for_host(target.namespace).unwrap_or(view);
+    let mut permit = match authorization::decide(snapshot, &asker, target, call.common.anonymous_pull.is_possible()) {
+        Ok(permit) => Ok(permit),
+        Err(PermitError::Rule(denial)) => Err(denial),
+        Err(PermitError::UnknownNamespace) if let Some(host) = &image.namespace => {
+            return Err(ApiError::field(
+                "image",
+                format!("cannot be pulled: {}", api::unknown_host(host, view.registry.id.0)),
+            ));
         }
-        first.get_or_insert((repository, explained, digests));
+        Err(_) => return Err(ApiError::NotFound),
+    };
+    let mut repository = permit.as_ref().map_or(&image.repository, Permit::repository).clone();
+    if let Ok(word) = &permit
+        && let Some(official) = call.services.resolver.official.recorded(word, reference).await
+    {
+        repository = official.repository().clone();
+        permit = official.denial().cloned().map_or(Ok(official), Err);
     }
-    first.ok_or(ApiError::NotFound)
+    // A name with a host concerns only the upstream that serves the host.
+    let asked = permit.as_ref().map(Permit::registry).ok().filter(|asked| asked.is_narrowed).unwrap_or(named);
+    let findings = find(call, asked, &repository, reference, permit.clone()).await?;
+    let mut explained = findings.explained(call);
+    if explained.answered_by.is_none()
+        && let Some(official) = permit.as_ref().ok().and_then(|word| word.official(reference.tag()))
+    {
+        explained.steps.push(api::Step::foreseen(steps::else_official(official.repository().as_str())));
+    }
+    let digests = findings.image.digests;
+    Ok((repository, explained, digests))
 }
 
 /// For how many days a group sees what is cached of an image that it pulled through an upstream of another group.

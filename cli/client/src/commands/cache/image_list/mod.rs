@@ -1,0 +1,292 @@
+//! Finds the images in arguments, lists, YAML files, Dockerfiles, and folders of these.
+
+mod dockerfile;
+mod mention;
+mod yaml;
+mod yaml_tree;
+
+use std::path::Path;
+
+use roadstead_api::WARM_UP_TEXT_MAX;
+use roadstead_proto::image::reference::{ImageReference, without_command};
+
+use self::mention::Mention;
+
+/// Folders with the files of others, or with generated ones.
+const IGNORED_FOLDERS: [&str; 5] = [".git", ".terraform", "node_modules", "target", "vendor"];
+/// Programs whose pull commands may be pasted without quotes.
+const CLIENTS: [&str; 9] = ["buildah", "crictl", "ctr", "docker", "nerdctl", "oras", "podman", "skopeo", "sudo"];
+
+/// The images of a command line. What cannot be read does not hide the others.
+#[derive(Debug, Default)]
+pub(crate) struct ImageList {
+    /// Valid references, each once.
+    pub(crate) images: Vec<String>,
+    /// What may stand for images and is left out without being a failure, each with the reason.
+    pub(crate) skipped: Vec<(String, &'static str)>,
+    /// Images and files, each with the reason.
+    pub(crate) unreadable: Vec<(String, String)>,
+}
+
+/// The arguments, or the images of the command that they are. It has no options, which the parser of arguments has refused.
+pub(crate) fn without_pull_command(arguments: &[String]) -> &[String] {
+    if !arguments.first().is_some_and(|first| CLIENTS.contains(&first.as_str())) {
+        return arguments;
+    }
+    if let Some(source) = arguments.iter().position(|word| word.starts_with("docker://")) {
+        return &arguments[source..=source];
+    }
+    let pull = arguments.iter().position(|word| word == "pull").filter(|pull| pull + 1 < arguments.len());
+    pull.map_or(arguments, |pull| &arguments[pull + 1..])
+}
+
+impl ImageList {
+    /// Reads the files among the arguments; `-` is standard input.
+    pub fn of(arguments: &[String]) -> Self {
+        let mut list = Self::default();
+        for argument in without_pull_command(arguments) {
+            let path = Path::new(argument);
+            if argument == "-" {
+                list.add_file(Path::new("standard input"), std::io::read_to_string(std::io::stdin()));
+            } else if path.is_dir() {
+                list.add_folder(path);
+                if argument.parse::<ImageReference>().is_ok() {
+                    list.skip(
+                        format!("the image {argument}"),
+                        "the folder of that name is read; add a tag to mean the image",
+                    );
+                }
+            } else if is_file(path) {
+                list.add_file(path, std::fs::read_to_string(path));
+            } else {
+                list.add_image(argument);
+            }
+        }
+        if list.images.is_empty() && list.unreadable.is_empty() && !arguments.is_empty() {
+            list.unreadable.push((arguments.join(" "), "it names no image".to_owned()));
+        }
+        list
+    }
+
+    fn skip(&mut self, text: String, reason: &'static str) {
+        if self.skipped.iter().all(|(earlier, _)| *earlier != text) {
+            self.skipped.push((text, reason));
+        }
+    }
+
+    fn add_folder(&mut self, folder: &Path) {
+        let mut paths: Vec<_> = match std::fs::read_dir(folder) {
+            Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+            Err(error) => return self.add_file(folder, Err(error)),
+        };
+        paths.sort();
+        for path in paths {
+            if path.is_dir() && !path.is_symlink() && !IGNORED_FOLDERS.iter().any(|name| path.ends_with(name)) {
+                self.add_folder(&path);
+            } else if path.is_file() && (has_ending(&path, &["yaml", "yml", "json"]) || is_dockerfile(&path)) {
+                match std::fs::read_to_string(&path) {
+                    Ok(text) if has_ending(&path, &["json"]) && !text.contains("\"apiVersion\"") => {}
+                    text => self.add_file(&path, text),
+                }
+            }
+        }
+    }
+
+    fn add_image(&mut self, text: &str) {
+        // A command may contain a password.
+        let image = without_command(text).to_owned();
+        match image.parse::<ImageReference>() {
+            Ok(_) if self.images.contains(&image) => {}
+            Ok(_) if image.len() > WARM_UP_TEXT_MAX => self.unreadable.push((image, "it is too long".to_owned())),
+            Ok(_) => self.images.push(image),
+            Err(_) if image.contains('$') => {
+                let reason = "its variables have no values";
+                self.unreadable.push((image, reason.to_owned()));
+            }
+            Err(error) => self.unreadable.push((image, format!("this {error}"))),
+        }
+    }
+
+    fn add_file(&mut self, path: &Path, text: std::io::Result<String>) {
+        let name = || path.display().to_string();
+        let text = match text {
+            Ok(text) => text,
+            Err(error) => return self.unreadable.push((name(), format!("it cannot be read: {error}"))),
+        };
+        // Some editors write a byte order mark.
+        let text = text.trim_start_matches('\u{feff}');
+        let lines =
+            || text.lines().map(|line| line.split('#').next().unwrap_or(line).trim()).filter(|line| !line.is_empty());
+        let is_of_yaml = |line: &str| {
+            line.starts_with("---") || line.ends_with(':') || line.contains(": ") || line.starts_with(['{', '['])
+        };
+        let mut mentions = Vec::new();
+        if is_dockerfile(path)
+            || lines().next().is_some_and(|line| line.starts_with("FROM ") || line.starts_with("ARG "))
+        {
+            mentions = dockerfile::mentions(text);
+        } else if has_ending(path, &["yaml", "yml"]) || lines().any(is_of_yaml) {
+            for (number, document) in (1..).zip(yaml_tree::documents(text)) {
+                match yaml_tree::parse(document) {
+                    Ok(root) => mentions.extend(yaml::mentions(&root, path)),
+                    Err(_) if document.contains("{{") => self.skip(name(), yaml::OF_CHART),
+                    Err(error) => {
+                        self.unreadable.push((name(), format!("its document {number} is no valid YAML: {error}")))
+                    }
+                }
+            }
+        } else {
+            lines().for_each(|line| self.add_image(line));
+        }
+        for mention in mentions {
+            match mention {
+                // The tools that read these files pull such a name from Docker Hub, and ask a mirror for it with `library/`.
+                Mention::Image(image) if !image.contains(['/', '$', ' ']) => {
+                    self.add_image(&format!("library/{image}"))
+                }
+                Mention::Image(image) => self.add_image(&image),
+                Mention::Skipped(text, reason) => self.skip(text, reason),
+            }
+        }
+    }
+}
+
+/// Whether an argument is a file or a pipe, not an image. An image name never ends like these files.
+fn is_file(path: &Path) -> bool {
+    path.exists() && !path.is_dir() || has_ending(path, &["txt", "yaml", "yml", "json"])
+}
+
+fn has_ending(path: &Path, endings: &[&str]) -> bool {
+    path.extension().is_some_and(|ending| endings.iter().any(|one| ending == *one))
+}
+
+fn is_dockerfile(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    name.split(['.', '-']).any(|part| matches!(part, "dockerfile" | "containerfile"))
+        && !has_ending(path, &["yaml", "yml", "md"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list_of(text: &str) -> ImageList {
+        let mut list = ImageList::default();
+        list.add_file(Path::new("file"), Ok(text.to_owned()));
+        list
+    }
+
+    #[test]
+    fn images_are_found_in_lists_compose_files_and_kubernetes_manifests() {
+        let kubernetes = "---\napiVersion: v1\nkind: Pod\nspec:\n  initContainers:\n  - {name: a, image: 'busybox:1'}\n  containers:\n  - name: image\n    image: quay.io/b/c:2\n---\n# empty\n---\nkind: List\nitems: [{image: \"x/y\"}]\n";
+        for (text, expected) in [
+            ("# release 7\nnginx:1.27\t# web\n\n  quay.io/a/b # note: b\n", &["nginx:1.27", "quay.io/a/b"][..]),
+            (
+                "services:\n  web:\n    image: nginx\n    type: image\n  db:\n    image: postgres:17\n",
+                &["library/nginx", "library/postgres:17"],
+            ),
+            (kubernetes, &["library/busybox:1", "quay.io/b/c:2", "x/y"]),
+            ("a: &a {image: x}\nb: [*a, *a]\n? {image: y}\n: {image: z}\n", &["library/x", "library/z"]),
+            (
+                "volumes:\n- name: v\n  image:\n    reference: a/files:1\n    pullPolicy: Always\n- reference: x\n",
+                &["a/files:1"],
+            ),
+            ("{\"spec\":{\"containers\":[{\"image\":\"a:1\"}]}}", &["library/a:1"]),
+            (
+                "services:\n  web:\n    image: own\n    build: .\n  db:\n    image: postgres:17\n",
+                &["library/postgres:17"],
+            ),
+            ("\u{feff}nginx:1.27\n", &["nginx:1.27"]),
+        ] {
+            let list = list_of(text);
+            assert_eq!(list.images, expected, "{text}");
+            assert_eq!(list.unreadable, [], "{text}");
+        }
+    }
+
+    fn skipped(list: &ImageList) -> Vec<&str> {
+        list.skipped.iter().map(|(text, _)| text.as_str()).collect()
+    }
+
+    #[test]
+    fn each_file_is_read_as_its_tool_reads_it_and_the_rest_is_named() {
+        let compose = "x-old: &old {image: a/old:1}\nx-app: &app a/app:${UNSET:-2}\n\
+                       services: {web: {<<: *old, image: *app}, db: {<<: [{image: a/db}]}, own: {build: .}}";
+        let gitlab = "variables: {V: '1'}\nimage: a/base:$V\nbuild:\n  variables: {V: '2'}\n  image: {name: 'a/job:${V}'}\n  \
+                      services: [a/db, {name: a/queue, alias: q}, !reference [.x, services]]\nend: {image: $CI_REGISTRY_IMAGE}";
+        let github = "on: push\njobs:\n  a:\n    container: a/job\n    services: {db: {image: 'a/db:${{ matrix.v }}'}}\n    \
+                      steps: [{uses: 'docker://a/step'}, {uses: actions/checkout@v5}]";
+        let operator = "kind: Pod\nservices: [{name: web}]\ncontainers: [{image: a/main, args: ['--helper=a/helper:1', 'http://a/b:1']}]";
+        let dockerfile = "# syntax=docker/dockerfile:1\nARG V=1\nFROM --platform=$BUILDPLATFORM \\\n a/build:$V AS Build\n\
+                          RUN --mount=type=bind,from=a/tool python <<EOF\nfrom os import path\nEOF\n\
+                          from scratch\nCOPY --from=build / /\nCOPY --from=0 / /\nCOPY --from=a/files / /";
+        for (text, images, left_out) in [
+            (compose, &["a/app:2", "a/db"][..], &["the service own"][..]),
+            (gitlab, &["a/base:1", "a/job:2", "a/db", "a/queue"], &["$CI_REGISTRY_IMAGE"]),
+            (
+                "services: []\nvariables: {V: '1'}\nimage: a/b:$V\nkind: {variables: {V: '2'}}",
+                &["a/b:1"],
+                &["a/b:$V with the variables of other jobs"],
+            ),
+            (github, &["a/job", "a/step"], &["a/db:${{ matrix.v }}"]),
+            (operator, &["a/main"], &["a/helper:1"]),
+            (dockerfile, &["docker/dockerfile:1", "a/build:1", "a/tool", "a/files"], &[]),
+        ] {
+            let list = list_of(text);
+            assert_eq!(list.images, images, "{list:?}");
+            assert_eq!((skipped(&list), list.unreadable.len()), (left_out.to_vec(), 0), "{list:?}");
+        }
+    }
+
+    #[test]
+    fn a_folder_fails_only_if_none_of_its_files_names_an_image() {
+        let folder = tempfile::tempdir().unwrap();
+        let list = || ImageList::of(&[folder.path().display().to_string()]);
+        std::fs::write(folder.path().join("service.yaml"), "kind: Service").unwrap();
+        assert_eq!(list().unreadable[0].1, "it names no image");
+
+        std::fs::create_dir(folder.path().join("web")).unwrap();
+        std::fs::write(folder.path().join("web/Dockerfile"), "FROM a/web").unwrap();
+        assert_eq!((list().images, list().unreadable), (vec!["a/web".to_owned()], vec![]));
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_reported_beside_the_images() {
+        for (text, images, reason) in [
+            (
+                "image: a\n---\nb: [\n---\nimage: c\n",
+                &["library/a", "library/c"][..],
+                "file: its document 2 is no valid YAML",
+            ),
+            (
+                "services: {a: {image: 'nginx:${UNSET?}'}, b: {image: b/c}}",
+                &["b/c"],
+                "nginx:${UNSET?}: its variables have no",
+            ),
+            ("a\nWeb:1\nb\n", &["a", "b"], "Web:1: this is no image reference"),
+        ] {
+            let list = list_of(text);
+            assert_eq!(list.images, images, "{text}");
+            let [(name, error)] = &list.unreadable[..] else { panic!("{list:?}") };
+            assert!(format!("{name}: {error}").starts_with(reason), "{name}: {error}");
+        }
+    }
+
+    #[test]
+    fn placeholders_of_templates_and_policies_are_skipped() {
+        let list =
+            list_of("- image: $(params.builder)\n- image: '{{inputs.image}}'\n- image: '!*:latest'\n- image: web:1\n");
+        assert_eq!(list.images, ["library/web:1"]);
+        assert_eq!(skipped(&list), ["$(params.builder)", "{{inputs.image}}", "!*:latest"]);
+        assert_eq!(list.unreadable, []);
+    }
+
+    #[test]
+    fn a_pasted_command_is_one_image_and_its_password_is_dropped() {
+        let words = ["ctr", "images", "pull", "nginx:1.27"].map(str::to_owned);
+        assert_eq!(ImageList::of(&words).images, ["nginx:1.27"]);
+        assert_eq!(ImageList::of(&["podman", "pull", "a", "b"].map(str::to_owned)).images, ["a", "b"]);
+        assert_eq!(ImageList::of(&["skopeo", "inspect", "docker://a"].map(str::to_owned)).images, ["a"]);
+        assert_eq!(list_of("podman pull --creds robot:secret a/b:1\n").images, ["a/b:1"]);
+    }
+}

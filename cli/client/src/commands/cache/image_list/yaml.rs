@@ -1,0 +1,142 @@
+//! The images in a compose file, a Kubernetes manifest, or a pipeline of GitLab CI or GitHub Actions.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use roadstead_proto::image::reference::ImageReference;
+
+use super::mention::{Mention, Variables, assignment, expand};
+use super::yaml_tree::Node;
+
+pub(super) const OF_CHART: &str = "it belongs to a template; pass the output of `helm template` or `kustomize build`";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Kubernetes,
+    Compose,
+    GitHub,
+    /// Also any other file.
+    GitLab,
+}
+
+struct Search {
+    format: Format,
+    /// An alias is searched once for each key that it stands below.
+    seen: HashSet<(*const Node, String)>,
+    found: Vec<Mention>,
+    /// The images that have variables, as they are written.
+    templates: Vec<String>,
+    /// The variables that a job or a matrix sets.
+    set_by_jobs: Vec<String>,
+}
+
+pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
+    let format = match root.get("services") {
+        _ if root.get("kind").is_some_and(|kind| !kind.text.is_empty()) => Format::Kubernetes,
+        _ if root.get("jobs").and(root.get("on")).is_some() => Format::GitHub,
+        Some(services) if services.entries.iter().any(|(name, _)| !name.is_empty()) => Format::Compose,
+        _ => Format::GitLab,
+    };
+    let mut search =
+        Search { format, seen: HashSet::new(), found: Vec::new(), templates: Vec::new(), set_by_jobs: Vec::new() };
+    if root.get("include").is_some() {
+        search.skip(&format!("`include` of {}", path.display()), "pass the included files too");
+    }
+    match root.get("services").filter(|_| format == Format::Compose) {
+        Some(services) => search.compose(services, path),
+        None => search.below(root, "", &Variables::new()),
+    }
+    for template in std::mem::take(&mut search.templates) {
+        if template
+            .split(['$', '{', '}', '-', '/', ':', '.'])
+            .any(|word| search.set_by_jobs.iter().any(|name| name == word))
+        {
+            search.skip(
+                &format!("{template} with the variables of other jobs"),
+                "`extends`, `default` and matrices are not evaluated",
+            );
+        }
+    }
+    search.found
+}
+
+impl Search {
+    fn skip(&mut self, text: &str, reason: &'static str) {
+        self.found.push(Mention::Skipped(text.to_owned(), reason));
+    }
+
+    fn image(&mut self, text: &str, variables: &Variables) {
+        let image = expand(text, variables);
+        self.templates.extend((image != text).then(|| text.to_owned()));
+        // A variable of compose stands for an image that is needed, so that it fails later.
+        if self.format != Format::Compose && image.contains(['$', '{', '*', '?', '!', '|']) {
+            self.skip(&image, "it is a parameter or a pattern, not an image");
+        } else if !image.is_empty() {
+            self.found.push(Mention::Image(image));
+        }
+    }
+
+    fn compose(&mut self, services: &Node, path: &Path) {
+        let of_file = std::fs::read_to_string(path.with_file_name(".env")).unwrap_or_default();
+        let of_process =
+            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let variables = of_file.lines().filter_map(assignment).chain(of_process).collect();
+        for (name, service) in &services.entries {
+            match service.get("image") {
+                _ if service.get("build").is_some() => {
+                    self.skip(&format!("the service {name}"), "it is built; pass its Dockerfile")
+                }
+                Some(image) => self.image(&image.text, &variables),
+                None if service.get("extends").and_then(|base| base.get("file")).is_some() => {
+                    self.skip(&format!("the service {name}"), "pass the file that it extends too");
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// `parent` is the key of `node`, or of the list that it is in.
+    fn below(&mut self, node: &Node, parent: &str, variables: &Variables) {
+        if !self.seen.insert((node, parent.to_owned())) {
+            return;
+        }
+        let with_own = node.get("variables").map(|own| {
+            let own = own
+                .entries
+                .iter()
+                .map(|(name, value)| (name.clone(), value.get("value").unwrap_or(value).text.clone()));
+            variables.clone().into_iter().chain(own).collect()
+        });
+        let inherits = !parent.is_empty() && node.get("image").is_none();
+        let of_job = if parent == "matrix" { Some(node) } else { node.get("variables").filter(|_| inherits) };
+        let names = of_job.into_iter().flat_map(|own| &own.entries).map(|(name, _)| name.clone());
+        self.set_by_jobs.extend(names.filter(|name| !name.is_empty()));
+        let variables = with_own.as_ref().unwrap_or(variables);
+        for (key, value) in &node.entries {
+            let text = value.text.as_str();
+            match (self.format, parent, key.as_str()) {
+                (_, "image", "repository") | (_, "images", "name" | "newName") => self.skip(text, OF_CHART),
+                // The input of an action may be the image that the job builds.
+                (Format::GitHub, "with", "image") => self.skip(text, "it is the input of an action"),
+                (_, _, "image")
+                | (_, "image", "name" | "reference")
+                | (Format::GitLab, "services", "" | "name")
+                | (Format::GitHub, _, "container")
+                | (Format::GitHub, "services", _) => self.image(text, variables),
+                (_, _, "uses") if let Some(image) = text.strip_prefix("docker://") => self.image(image, variables),
+                // Operators get the images that they start in this way.
+                (_, "args" | "command" | "env" | "data", _) | (_, _, "imageName") => {
+                    let last = text.rsplit('=').next().unwrap_or(text);
+                    if last.contains('/')
+                        && !last.contains(' ')
+                        && last.parse::<ImageReference>().is_ok_and(|image| image.reference.is_some())
+                    {
+                        self.skip(last, "it looks like an image in an argument or a setting; name it to download it");
+                    }
+                }
+                _ => {}
+            }
+            self.below(value, if key.is_empty() { parent } else { key }, variables);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! `roadstead upstream add`: knows the common registries, and uses an upstream that the group already has.
+
+use roadstead_api::{
+    DUPLICATE_UPSTREAM, FullRegistry, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
+};
+use roadstead_cli_common::api::{Api, Received};
+use roadstead_proto::configuration::upstream::AuthMethod;
+use roadstead_proto::image::namespace::Namespace;
+
+use super::lookup_order;
+use crate::error::{ClientError, PlanError};
+use crate::find::{Named as _, find};
+use crate::output::cell;
+
+pub(super) fn long_about() -> String {
+    let line = |known: &KnownRegistry| {
+        let url = if known.is_cloud() { " URL" } else { "" };
+        format!("\n  {:<12}{}", format!("{}{url}", known.name), known.label)
+    };
+    format!(
+        "Create an upstream, as the last one of a registry, or use the one that the group has\n\nA host, such as public.ecr.aws, \
+         needs no URL. These names come with the settings that they need:\n{}",
+        KNOWN_REGISTRIES.iter().map(line).collect::<String>()
+    )
+}
+
+/// Fills in what follows from the name and the address.
+pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, PlanError> {
+    let name = fields.common.name.clone().unwrap_or_default();
+    let known = KnownRegistry::find(&name);
+    let connection = &mut fields.common.connection;
+    connection.url = Some(match (connection.url.take(), known) {
+        (Some(url), _) => url,
+        (None, Some(known)) if !known.is_cloud() => {
+            fields.host_only.get_or_insert(known.host_only);
+            fields.hardened.get_or_insert(known.hardened);
+            known.url.to_owned()
+        }
+        (None, None) if Namespace::host(&name).is_ok() => format!("https://{name}"),
+        (None, _) => {
+            return Err(PlanError::NoUpstreamUrl(name, known.map_or("https://registry.example", |known| known.url)));
+        }
+    });
+    // ECR has no public images, and `AWS` is the user of its passwords. The other clouds serve anonymous clients too.
+    let cloud =
+        connection.parsed_url().ok().flatten().as_ref().and_then(AuthMethod::of_cloud_at).filter(|cloud| match cloud {
+            AuthMethod::Aws => connection.username.as_deref() != Some("AWS"),
+            _ => known.is_some() || fields.auth.auth_as.is_some(),
+        });
+    let file = fields.auth.auth_file.as_ref().map(|_| AuthMethod::File);
+    fields.auth.auth = fields.auth.auth.or(file.or(cloud).map(Into::into));
+    Ok(fields)
+}
+
+/// Returns the upstream, and a note if it is not a new one.
+pub(super) async fn run(
+    api: &Api,
+    registry: &str,
+    fields: &UpstreamSpec,
+) -> Result<(Received<FullUpstream>, String), ClientError> {
+    let registry: Received<FullRegistry> = find(api, registry).await?;
+    let group = registry.common.group_id;
+    let all = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
+    let connection = &fields.common.connection;
+    let lacks_account = |known: &&KnownRegistry| {
+        known.hardened
+            && connection.url.as_deref() == Some(known.url)
+            && connection.username.is_none()
+            && fields.auth.auth.is_none()
+    };
+    let existing = if let Some(known) = KNOWN_REGISTRIES.iter().find(lacks_account) {
+        let mut of_group = all.iter().filter(|one| one.common.group_id == group);
+        of_group.find(|one| one.common.url == known.url).ok_or(ClientError::NeedsAccount(known.url))?
+    } else {
+        match api.call("create the upstream", v1::CREATE_UPSTREAM.id(registry.id()).fields(fields)).await {
+            Err(error) if error.to_string().contains(DUPLICATE_UPSTREAM) => {
+                fields.duplicate_in(&all, group).ok_or(error)?
+            }
+            created => return Ok((created?, String::new())),
+        }
+    };
+    let (id, name) = (existing.id().to_string(), cell(existing.name()));
+    let differences = fields.differences(existing);
+    if !differences.is_empty() {
+        return Err(ClientError::DuplicateUpstream(name, differences.join(", ")));
+    }
+    if registry.registry_upstreams.iter().all(|link| link.upstream_id != existing.id()) {
+        lookup_order::add(api, &id, &registry.id().to_string(), false).await?;
+    }
+    Ok((
+        find(api, &id).await?,
+        format!("\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n"),
+    ))
+}

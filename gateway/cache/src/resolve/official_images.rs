@@ -1,0 +1,196 @@
+//! A name of one word means Docker Hub's `library/…` after no upstream has had it, where the registry allows that.
+//!
+//! The official image is pulled and cached under its full name, with a permit of its own. It counts as one more upstream after the
+//! last: it never replaces a tag that an upstream has delivered, and the route of the word records which upstreams need not be asked yet.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_proto::cache::entry::{Absence, Route, TagKey};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::metadata::query::Consistency;
+use tokio_util::task::TaskTracker;
+
+use super::freshness::{CachedCopies, absence};
+use super::stale_if_error::is_outage;
+use crate::fetch::error::FetchError;
+
+/// The cause of a failed attempt, if another name might have the content.
+pub type CauseOf<E> = fn(&E) -> Option<FetchError>;
+
+/// Chooses between the two meanings of a name of one word.
+pub struct OfficialImages {
+    pub(super) copies: Arc<CachedCopies>,
+    /// How long upstreams that have not had a tag may take to answer again.
+    pub(super) stale_timeout: Duration,
+    pub(super) tasks: TaskTracker,
+}
+
+impl OfficialImages {
+    /// The permit for the official image, if this gateway knows that the name means it.
+    pub fn in_memory(&self, permit: &Permit, reference: &Reference) -> Option<Permit> {
+        let CachedCopies { metadata, clock, .. } = &*self.copies;
+        match reference {
+            _ if !permit.may_be_official() => None,
+            Reference::Digest(digest) if self.has(permit, digest) => None,
+            Reference::Digest(digest) => permit.official(None).filter(|official| self.has(official, digest)),
+            Reference::Tag(tag) => {
+                for view in &permit.registry().upstreams {
+                    let answers = metadata.tag(view, permit.repository(), tag).get(permit.registry_id());
+                    let absence = absence(permit, view, &answers).filter(|_| answers.entry.is_none())?;
+                    let pause = absence.pause(view.upstream.settings.validity);
+                    clock.now().age_of(absence.asked_at).filter(|age| *age < pause)?;
+                }
+                permit.official(Some(tag))
+            }
+        }
+    }
+
+    /// The permit for the official image, if the last pull of the name got that. No upstream is asked.
+    pub async fn recorded(&self, permit: &Permit, reference: &Reference) -> Option<Permit> {
+        let official = permit.official(reference.tag())?;
+        let metadata = &self.copies.metadata;
+        match reference {
+            Reference::Digest(digest) if self.has(permit, digest) => None,
+            Reference::Digest(digest) if self.has(&official, digest) => Some(official),
+            Reference::Digest(digest) => {
+                let found = metadata.look_up(official.registry(), official.repository(), digest).await.ok()?;
+                (self.has(&official, digest) || !found.elsewhere.with_access.is_empty()).then_some(official)
+            }
+            Reference::Tag(tag) => {
+                let tags = metadata.read_tags(permit.registry(), permit.repository(), tag).await;
+                let mut others = tags.iter().map(|(view, cached)| (view, cached.get(permit.registry_id())));
+                // Docker Hub itself has no names of one word.
+                let was_absent = others.all(|(view, answers)| {
+                    answers.entry.is_none() && (answers.absence.is_some() || view.upstream.settings.is_docker_hub())
+                });
+                was_absent.then_some(official)
+            }
+        }
+    }
+
+    /// Runs `attempt` for what a name means, and leaves the permit for that in `permit`. Without a reference, it is for a list of tags.
+    pub async fn pull<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        permit: &mut Permit,
+        reference: Option<&Reference>,
+        attempt: impl Fn(Permit) -> F,
+        cause_of: CauseOf<E>,
+    ) -> Result<T, E> {
+        let Some(named) = reference else { return self.in_order(permit, None, attempt, cause_of).await };
+        let mut known = self.in_memory(permit, named);
+        if known.is_none()
+            && let Some(official) = self.recorded(permit, named).await
+        {
+            if let Some(tag) = named.tag().filter(|_| self.in_memory(permit, named).is_none()) {
+                // The upstreams are asked again. If they fail, their last answer stands.
+                match tokio::time::timeout(self.stale_timeout, attempt(permit.clone())).await {
+                    Ok(Ok(found)) => return Ok(found),
+                    Ok(Err(error)) => match cause_of(&error) {
+                        Some(FetchError::NotFound) => return self.after_miss(permit, Some(tag), error, attempt).await,
+                        Some(cause) if is_outage(&cause) => {}
+                        _ => return Err(error),
+                    },
+                    Err(_) => {}
+                }
+                // A mirror of Docker Hub may have names of one word too, so it gets its full time unless there is a copy.
+                if self.copies.read(&official, tag).await.copy.is_none() {
+                    return self.in_order(permit, reference, attempt, cause_of).await;
+                }
+                self.note_absence(permit, tag, |_| 1);
+            }
+            known = Some(official);
+        }
+        let Some(official) = known else { return self.in_order(permit, reference, attempt, cause_of).await };
+        *permit = official;
+        attempt(permit.clone()).await
+    }
+
+    /// The same, but tries the name as it is written first, whatever is known.
+    pub async fn in_order<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        permit: &mut Permit,
+        reference: Option<&Reference>,
+        attempt: impl Fn(Permit) -> F,
+        cause_of: CauseOf<E>,
+    ) -> Result<T, E> {
+        let error = match attempt(permit.clone()).await {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+        match (cause_of(&error), reference) {
+            (_, Some(Reference::Digest(digest))) if self.has(permit, digest) => Err(error),
+            (Some(FetchError::NotFound), _) => {
+                self.after_miss(permit, reference.and_then(Reference::tag), error, attempt).await
+            }
+            // A digest names the same bytes everywhere. If it is not found, the fault may be the reason.
+            (Some(ref cause @ FetchError::Upstream { ref upstream, .. }), Some(Reference::Digest(_)))
+                if cause.is_fault() =>
+            {
+                let is_elsewhere = |official: &Permit| {
+                    official.registry().upstreams.iter().any(|hub| hub.upstream.settings.name != *upstream)
+                };
+                let Some(official) = permit.official(None).filter(is_elsewhere) else { return Err(error) };
+                attempt(official.clone()).await.inspect(|_| *permit = official).or(Err(error))
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Goes on to the official image after each upstream has answered "not here", unless one may have delivered the tag before.
+    async fn after_miss<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        permit: &mut Permit,
+        tag: Option<&Tag>,
+        not_found: E,
+        attempt: impl Fn(Permit) -> F,
+    ) -> Result<T, E> {
+        let Some(official) = permit.official(tag) else { return Err(not_found) };
+        let metadata = Arc::clone(&self.copies.metadata);
+        // The lookup has checked all upstreams but the last.
+        if let Some((tag, view)) = tag.zip(permit.registry().upstreams.last()) {
+            let last = (Arc::clone(view), metadata.tag(view, permit.repository(), tag));
+            let is_read = metadata.read_tag(&last, permit.repository(), tag, Consistency::Local).await.is_ok();
+            let answers = last.1.get(permit.registry_id());
+            if answers.entry.is_some() || !(is_read || answers.absence.is_some() || official.allows(view.upstream.id)) {
+                return Err(not_found);
+            }
+        }
+        let word = std::mem::replace(permit, official);
+        let found = attempt(permit.clone()).await?;
+        if let Some((tag, hub)) = tag.zip(permit.registry().upstreams.first())
+            && self.in_memory(&word, &Reference::Tag(tag.clone())).is_none()
+        {
+            let not_here = self.note_absence(&word, tag, |times| times.saturating_add(1));
+            let key = TagKey { registry: word.registry_id(), repository: word.repository().clone(), tag: tag.clone() };
+            let route = Route { upstream: hub.upstream.id, not_here, routing: word.registry().registry.routing };
+            self.tasks.spawn(async move { metadata.record_route(key, route).await });
+        }
+        Ok(found)
+    }
+
+    /// Notes that no upstream has the tag now. `count` gives the number of such answers, which sets the time until the next.
+    fn note_absence(&self, permit: &Permit, tag: &Tag, count: fn(u32) -> u32) -> Vec<Absence> {
+        let registry = &permit.registry().registry;
+        let mut absences = Vec::new();
+        for view in &permit.registry().upstreams {
+            let cached = self.copies.metadata.tag(view, permit.repository(), tag);
+            let times = count(absence(permit, view, &cached.get(registry.id)).map_or(0, |before| before.times));
+            let absence = Absence { upstream: view.upstream.id, asked_at: self.copies.clock.now(), times };
+            cached.set_absence(registry.id, absence, registry.routing);
+            absences.push(absence);
+        }
+        absences
+    }
+
+    /// Whether the repository has the digest, or a manifest that names it, as far as this gateway has seen.
+    fn has(&self, permit: &Permit, digest: &Digest) -> bool {
+        let (metadata, repository) = (&self.copies.metadata, permit.repository());
+        permit.registry().upstreams.iter().any(|view| {
+            metadata.cached(view, repository, digest).is_some()
+                || metadata.descriptor(view, repository, digest).is_some()
+        })
+    }
+}

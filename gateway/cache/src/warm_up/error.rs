@@ -1,0 +1,56 @@
+//! Why an image could not be downloaded ahead.
+
+use std::sync::Arc;
+
+use roadstead_access::authorization::Denial;
+use roadstead_api::unknown_host;
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::image::reference::ImageReferenceError;
+
+use crate::fetch::error::FetchError;
+
+/// `Display` is for maintainers, as for [`FetchError`].
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum WarmUpError {
+    #[error("this {0}")]
+    NoReference(#[from] ImageReferenceError),
+    #[error("its name has the prefix of another registry, number {0}")]
+    OtherRegistry(RegistryId),
+    #[error("{}", unknown_host(.0, .1.0))]
+    NoUpstream(Namespace, RegistryId),
+    #[error("no upstream of the registry has it; the official image of Docker Hub would be {0}")]
+    OneWord(RepositoryName),
+    #[error("the registry does not exist, or may not be used")]
+    NoRegistry,
+    #[error("{0}")]
+    Denied(Arc<Denial>),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("the image has no manifest for {0}")]
+    NoPlatform(String),
+    #[error("the image has more than {0} manifests for these platforms")]
+    TooManyManifests(usize),
+    #[error("the manifest {0} names neither layers nor further manifests in a form that Roadstead knows")]
+    UnknownManifest(Digest),
+    #[error("the upstream has not confirmed the tag, so the stored image may be outdated; `cache explain` shows why")]
+    Unconfirmed,
+    #[error("the image is stored, but its signatures could not be fetched: {0}")]
+    Signatures(FetchError),
+    #[error("{0} cannot be stored: the object store is full, is too small for it, or does not answer")]
+    NotStored(Digest),
+    #[error("deleted again to make room: the images take more than the storage budget")]
+    Deleted,
+}
+
+impl WarmUpError {
+    /// The error with its cause. Only for the log and for admins.
+    pub fn detail(&self) -> String {
+        match self {
+            Self::Fetch(error) | Self::Signatures(error) => error.detail(),
+            other => other.to_string(),
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The forms of a name: with the prefix of a registry, with a host, and of one word.
+
+use std::time::Duration;
+
+use roadstead_loadtest::image::Image;
+use roadstead_loadtest::registry::{Config, Fault};
+use roadstead_proto::cache::entry::TagKey;
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::query::Consistency;
+use serde_json::{Value, json};
+
+use crate::management_api::{ManagementWorld, of_group, v4};
+use crate::support::world::{Answer, World, eventually};
+
+const HUB: usize = 0;
+const HARDENED: usize = 1;
+const GHCR: usize = 2;
+
+async fn three_upstreams() -> ManagementWorld {
+    let world = World::with(vec![Config::default(); 3], |settings| {
+        settings[HUB].stands_for = "docker.io".parse().ok();
+        settings[GHCR].stands_for = "ghcr.io".parse().ok();
+        settings[GHCR].host_only = true;
+    });
+    let office = ManagementWorld::over(world.await).await;
+    office.admin().patch("/api/v1/registries/1", json!({ "official_images": true })).await;
+    office
+}
+
+/// Pushes an image that only this upstream has, and returns its digest.
+fn push(office: &ManagementWorld, upstream: usize, repository: &str) -> String {
+    let image = Image::builder(upstream as u64).layers(&[100]).build();
+    office.world.upstreams[upstream].push(repository, "1", &image);
+    image.digest().to_owned()
+}
+
+async fn get(office: &ManagementWorld, path: &str) -> Answer {
+    office.world.get_url(&format!("{}{path}", office.world.base())).await
+}
+
+async fn pull(office: &ManagementWorld, name: &str) -> Answer {
+    get(office, &format!("/v2/{name}/manifests/1")).await
+}
+
+/// Creates a registry with the hardened upstream alone, and returns its ID and its prefix.
+async fn create(office: &ManagementWorld, group: &str, name: &str) -> (u64, Value) {
+    let id = office.admin().post(&of_group(group, "registries"), json!({ "name": name })).await.id();
+    let linked =
+        office.admin().put(&format!("/api/v1/registries/{id}/upstreams"), json!({ "upstream_ids": [2] })).await;
+    (id, linked.body["pull_prefix"].clone())
+}
+
+#[tokio::test]
+async fn a_prefix_takes_no_request_from_the_mirror() {
+    let office = three_upstreams().await;
+    let hardened = push(&office, HARDENED, "redis");
+    let (id, prefix) = create(&office, "1", "bitnami").await;
+    assert_eq!([prefix, create(&office, "1", "my-org").await.1], ["default_bitnami", "my-org"]);
+    let chosen = office.admin().patch(&format!("/api/v1/registries/{id}"), json!({ "prefix": "bitnami" })).await;
+    assert!(chosen.body.to_string().contains("could be an account at Docker Hub"), "{}", chosen.body);
+
+    for (path, digest) in [
+        ("/v2/bitnami/redis/manifests/1", &push(&office, HUB, "bitnami/redis")),
+        ("/v2/my-org/redis/manifests/1?ns=ghcr.io", &push(&office, GHCR, "my-org/redis")),
+        ("/v2/my-org/redis/manifests/1", &hardened),
+        ("/my-org/v2/redis/manifests/1", &hardened),
+    ] {
+        assert_eq!(get(&office, path).await.digest(), *digest, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_prefix_outlasts_a_new_name_and_passes_to_another_group_only_after_its_release() {
+    let office = three_upstreams().await;
+    let digest = push(&office, HARDENED, "app");
+    push(&office, HUB, "ci/app");
+    let (first, _) = create(&office, "1", "ci").await;
+    let other = format!("/api/v1/registries/{}", create(&office, "2", "ci").await.0);
+    let take = async || office.admin().patch(&other, json!({ "prefix": "ci" })).await.body;
+    assert_eq!(office.other_maintainer().patch(&other, json!({ "prefix": "qa" })).await.status, 400);
+    assert!(take().await.to_string().contains("is in use"));
+
+    office.admin().patch(&v4(&format!("registries/{first}")), json!({ "name": "new" })).await;
+    assert_eq!([pull(&office, "ci/app").await.digest(), pull(&office, "new/app").await.digest()], [&*digest; 2]);
+
+    office.admin().delete(&v4(&format!("registries/{first}"))).await;
+    assert_eq!(pull(&office, "ci/app").await.code(), "NAME_UNKNOWN", "it is no name of the mirror either");
+    assert!(take().await.to_string().contains("belonged to another group"));
+    assert_eq!(create(&office, "1", "new").await.1, "new", "its own group gets it again");
+
+    assert_eq!(office.admin().delete("/api/v1/prefixes/ci").await.status, 204);
+    assert_eq!(take().await["pull_prefix"], "ci");
+}
+
+#[tokio::test]
+async fn a_host_in_the_name_selects_its_upstream_and_shares_the_cache() {
+    let office = three_upstreams().await;
+    let (app, nginx) = (push(&office, GHCR, "org/app"), push(&office, HUB, "library/nginx"));
+    assert_eq!(pull(&office, "all/org/app").await.status, 404);
+    assert_eq!(office.world.upstreams[GHCR].counters().total(), 0, "it is asked only under its host");
+
+    assert_eq!(pull(&office, "all/ghcr.io/org/app").await.digest(), app);
+    assert_eq!(pull(&office, "all/docker.io/nginx").await.digest(), nginx);
+    for path in ["/v2/org/app/manifests/1?ns=ghcr.io", "/v2/all/library/nginx/manifests/1?ns=docker.io"] {
+        assert_eq!(get(&office, path).await.header("cache-status"), "roadstead; hit", "{path}");
+    }
+    let unknown = pull(&office, "all/gcr.io/org/app").await.message();
+    assert!(unknown.contains("roadstead upstream add gcr.io --registry 1"), "{unknown}");
+}
+
+#[tokio::test]
+async fn an_upstream_that_is_asked_by_host_keeps_its_own_names_and_gains_none_in_other_groups() {
+    let office = three_upstreams().await;
+    let (private, _) = (push(&office, GHCR, "org/app"), push(&office, HUB, "org/app"));
+    let (other, _) = create(&office, "2", "ci").await;
+    office.admin().put(&format!("/api/v1/registries/{other}/upstreams"), json!({ "upstream_ids": [3] })).await;
+    assert_eq!(office.maintainer().patch("/api/v1/upstreams/3", json!({ "host_only": false })).await.status, 400);
+
+    office.admin().patch("/api/v1/upstreams/3", json!({ "owns": ["org/**"] })).await;
+    assert_eq!(pull(&office, "all/org/app").await.digest(), private);
+}
+
+#[tokio::test]
+async fn one_word_is_the_official_image_only_until_an_upstream_has_had_it() {
+    let office = three_upstreams().await;
+    let (world, official) = (&office.world, push(&office, HUB, "library/mysql"));
+    let explained =
+        async || office.admin().get("/api/v1/explain?registry_id=1&image=mysql:1").await.body["repository"].clone();
+    assert_eq!(pull(&office, "all/library/mysql").await.digest(), official);
+    assert_eq!(explained().await, "mysql", "the hardened upstream would be asked first");
+    assert_eq!(pull(&office, "all/mysql").await.digest(), official);
+    assert_eq!(explained().await, "library/mysql");
+
+    let hardened = push(&office, HARDENED, "mysql");
+    world.clock.advance(Duration::from_secs(60));
+    assert_eq!(pull(&office, "all/mysql").await.digest(), hardened);
+
+    office.admin().patch("/api/v1/upstreams/2", json!({ "on_not_found": "gone", "cache_validity_seconds": 1 })).await;
+    world.upstreams[HARDENED].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
+    world.clock.advance(Duration::from_secs(60));
+    assert_eq!(pull(&office, "all/mysql").await.status, 404, "a withdrawn image is not replaced");
+}
+
+#[tokio::test]
+async fn in_an_outage_one_word_is_the_official_image_only_if_it_was_before() {
+    let mut office = three_upstreams().await;
+    let official = push(&office, HUB, "library/mysql");
+    push(&office, HUB, "library/redis");
+    for name in ["all/mysql", "all/library/redis"] {
+        assert_eq!(pull(&office, name).await.status, 200);
+    }
+    let key = TagKey { registry: RegistryId(1), repository: "mysql".parse().unwrap(), tag: "1".parse().unwrap() };
+    eventually("the route is recorded", async || {
+        office.world.meta.tag(&key, Consistency::Local).await.unwrap().route.is_some()
+    })
+    .await;
+
+    office.world.restart().await;
+    office.world.clock.advance(Duration::from_secs(60));
+    office.world.upstreams.iter().for_each(|upstream| upstream.set_faults([Fault::status(503, "UNAVAILABLE")]));
+    assert_eq!(pull(&office, "all/mysql").await.digest(), official);
+    assert_eq!(get(&office, &format!("/v2/all/mysql/manifests/{official}")).await.digest(), official);
+    assert_eq!(pull(&office, "all/redis").await.status, 502);
+}
+
+#[tokio::test]
+async fn one_word_finds_the_signatures_of_the_official_image_before_its_pull() {
+    let office = three_upstreams().await;
+    let tag = format!("{}.sig", push(&office, HUB, "library/mysql").replace(':', "-"));
+    let signature = Image::builder(9).layers(&[10]).build();
+    office.world.upstreams[HUB].push("library/mysql", &tag, &signature);
+    assert_eq!(get(&office, &format!("/v2/all/mysql/manifests/{tag}")).await.digest(), signature.digest());
+}

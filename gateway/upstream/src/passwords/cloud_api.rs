@@ -1,0 +1,135 @@
+//! Requests to the identity services of clouds. Errors are texts for the upstream's group, so they contain no secret.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use http::header::CONTENT_TYPE;
+use http::request::Builder;
+use object_store::ClientOptions;
+use object_store::client::{self as library, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpService};
+use roadstead_base::http_exchange::{HttpExchange, HttpRequest};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::time::Timestamp;
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_MAX_BYTES: usize = 256 * 1024;
+const MESSAGE_MAX_CHARS: usize = 300;
+
+/// What a registry takes as Basic credentials.
+#[derive(Clone)]
+pub(crate) struct Login {
+    pub(crate) username: String,
+    pub(crate) password: Secret,
+}
+
+/// A new password with its lifetime, or the reason why there is none.
+pub(super) type Renewed = Result<(Login, Duration), String>;
+
+/// Also the HTTP client of the credential providers of `object_store`, so that all use the gateway's proxy and authorities.
+#[derive(Clone)]
+pub(super) struct CloudApi {
+    pub(super) exchange: Arc<dyn HttpExchange>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+pub(super) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+pub(super) fn with_body(head: Builder, body: String) -> Result<library::HttpRequest, String> {
+    head.body(body.into()).map_err(|error| error.to_string())
+}
+
+pub(super) fn form(url: &str, fields: &[(&str, &str)]) -> Result<library::HttpRequest, String> {
+    let body = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+    with_body(http::Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded"), body)
+}
+
+pub(super) fn text<'a>(response: &'a Value, name: &str) -> Result<&'a str, String> {
+    response[name].as_str().ok_or_else(|| format!("the response has no `{name}`"))
+}
+
+/// The first line of a message. AWS repeats a request whose signature is wrong in further lines, with its session token.
+fn first_line(message: &str) -> String {
+    message.chars().take_while(|char| !char.is_control()).take(MESSAGE_MAX_CHARS).collect()
+}
+
+impl CloudApi {
+    /// The body of a successful response.
+    pub(super) async fn send(&self, request: library::HttpRequest) -> Result<Bytes, String> {
+        let host = request.uri().host().unwrap_or_default().to_owned();
+        let response = self.exchange(request).await.map_err(|error| format!("{host} gives no answer: {error}"))?;
+        if response.status().is_success() {
+            return Ok(response.into_body());
+        }
+        let body = String::from_utf8_lossy(response.body());
+        let json: Value = serde_json::from_str(&body).unwrap_or_default();
+        let places = ["/message", "/Message", "/error/message", "/error_description", "/errors/0/message"];
+        let in_json = places.iter().find_map(|place| json.pointer(place)?.as_str());
+        let message = in_json.or_else(|| body.split_once("<Message>")?.1.split('<').next()).unwrap_or("no reason");
+        Err(format!("{host} answers {}: {}", response.status(), first_line(message)))
+    }
+
+    pub(super) async fn json(&self, request: library::HttpRequest) -> Result<Value, String> {
+        serde_json::from_slice(&self.send(request).await?).map_err(|_| "the response is no JSON".to_owned())
+    }
+
+    /// The lifetime of a new password that ends at this Unix time. If that has passed, a clock is wrong, and the `usual` one applies.
+    pub(super) fn lifetime(&self, end_seconds: Option<f64>, usual: Duration) -> Duration {
+        let left = end_seconds.map(|end| Timestamp((end * 1000.0) as u64).since(self.clock.now()));
+        left.filter(|left| !left.is_zero()).unwrap_or(usual).min(usual)
+    }
+
+    async fn exchange(&self, request: library::HttpRequest) -> Result<http::Response<Bytes>, String> {
+        let (head, body) = request.into_parts();
+        let request = HttpRequest {
+            url: head.uri.to_string().parse().map_err(|_| "its address is no URL")?,
+            body: body.as_bytes().cloned().filter(|_| head.method != http::Method::GET),
+            method: head.method,
+            headers: head.headers,
+            timeout: TIMEOUT,
+            bulk: false,
+            referred_by: None,
+            group: None,
+            ca: None,
+        };
+        let mut response = self.exchange.send(request).await.map_err(|error| error.to_string())?;
+        let mut body = Vec::new();
+        while let Some(piece) = response.body.try_next().await.map_err(|error| error.to_string())? {
+            body.extend_from_slice(&piece);
+            if body.len() > RESPONSE_MAX_BYTES {
+                return Err("its response is too long".to_owned());
+            }
+        }
+        http::Response::builder().status(response.status).body(body.into()).map_err(|error| error.to_string())
+    }
+}
+
+impl fmt::Debug for CloudApi {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CloudApi")
+    }
+}
+
+#[async_trait]
+impl HttpService for CloudApi {
+    async fn call(&self, request: library::HttpRequest) -> Result<library::HttpResponse, HttpError> {
+        let body = self
+            .send(request)
+            .await
+            .map_err(|error| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(error)))?;
+        Ok(http::Response::new(body.into()))
+    }
+}
+
+impl HttpConnector for CloudApi {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}

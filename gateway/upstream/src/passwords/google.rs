@@ -1,0 +1,55 @@
+//! Access tokens for Google Artifact Registry: that of the machine or pod from the metadata server, or one of another service account
+//! from `generateAccessToken`. `object_store` signs with a stored key.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use http::Request;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use object_store::gcp::GoogleCloudStorageBuilder;
+use roadstead_proto::configuration::secret::Secret;
+
+use super::cloud_api::{CloudApi, Login, Renewed, text, variable, with_body};
+
+const USUAL_LIFETIME: Duration = Duration::from_secs(3600);
+
+pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: Option<&str>) -> Renewed {
+    let (mut token, mut lifetime) = match key {
+        // The errors of the library may quote the key.
+        Some(key) => (
+            of_key(api, &key.password).await.map_err(|_| "the password is no key of a service account")?,
+            USUAL_LIFETIME,
+        ),
+        None => of_machine(api).await.map_err(|error| format!("the machine has no identity at Google: {error}"))?,
+    };
+    if let Some(account) = service_account {
+        let url = format!(
+            "https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts/{account}:generateAccessToken"
+        );
+        let head = Request::post(url)
+            .header(AUTHORIZATION, format!("Bearer {token}"))
+            .header(CONTENT_TYPE, "application/json");
+        let body = r#"{"scope":["https://www.googleapis.com/auth/cloud-platform"]}"#;
+        let response = api.json(with_body(head, body.to_owned())?).await?;
+        let end = humantime::parse_rfc3339(text(&response, "expireTime")?)
+            .ok()
+            .and_then(|end| end.duration_since(UNIX_EPOCH).ok());
+        lifetime = api.lifetime(end.map(|end| end.as_secs_f64()), USUAL_LIFETIME);
+        token = text(&response, "accessToken")?.to_owned();
+    }
+    Ok((Login { username: "oauth2accesstoken".to_owned(), password: Secret::new(token) }, lifetime))
+}
+
+/// A self-signed JWT. No address in the key is asked.
+async fn of_key(api: &CloudApi, key: &Secret) -> object_store::Result<String> {
+    let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_service_account_key(key.expose());
+    Ok(builder.with_http_connector(api.clone()).build()?.credentials().get_credential().await?.bearer.clone())
+}
+
+/// The server returns the same token until shortly before its end, with the time that is left.
+async fn of_machine(api: &CloudApi) -> Result<(String, Duration), String> {
+    let host = variable("GCE_METADATA_HOST").unwrap_or_else(|| "metadata.google.internal".to_owned());
+    let head = Request::get(format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token"));
+    let response = api.json(with_body(head.header("metadata-flavor", "Google"), String::new())?).await?;
+    let lifetime = response["expires_in"].as_u64().map_or(USUAL_LIFETIME, Duration::from_secs);
+    Ok((text(&response, "access_token")?.to_owned(), lifetime))
+}

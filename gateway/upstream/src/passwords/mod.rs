@@ -1,0 +1,217 @@
+//! The current password of each account. Those of clouds and files are renewed ahead of time, by each gateway for itself.
+//!
+//! A password is no part of a [`SourceId`], so a renewal changes nothing in caches, leases and limits. While renewals fail, the last
+//! password is used until it expires.
+
+mod aws;
+mod azure;
+mod cloud_api;
+mod google;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use roadstead_base::http_exchange::HttpExchange;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_base::metrics::UpstreamMetrics;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::upstream::{Auth, AuthMethod, SourceId};
+use roadstead_proto::limits;
+use roadstead_proto::time::Monotonic;
+use tracing::{info, warn};
+
+use self::cloud_api::{CloudApi, Login, Renewed};
+use crate::error::UpstreamFault;
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A password is renewed after half of its lifetime, and at the latest after this. A revoked key then shows hours before pulls fail.
+const RENEWED_AFTER_MAX: Duration = Duration::from_secs(10 * 60);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+/// For all requests of one renewal. Shorter than a pull waits for an upstream, so that the pull learns the cause.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Whether a text contains a token or key of Roadstead itself.
+pub type IsOwnSecret = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
+#[derive(Clone, Default)]
+struct PasswordState {
+    /// With the time until which it may be sent.
+    login: Option<(Login, Monotonic)>,
+    renew_at: Monotonic,
+    /// Since when renewals fail, and the last cause.
+    failure: Option<(Monotonic, String)>,
+}
+
+#[derive(Default)]
+struct Account {
+    state: Mutex<PasswordState>,
+    /// Locked during a renewal.
+    renewal: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Account {
+    fn state(&self) -> PasswordState {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+type Failure = (GroupId, SourceId, Monotonic, UpstreamFault);
+
+/// See the module documentation.
+pub struct Passwords {
+    cloud: CloudApi,
+    is_own_secret: IsOwnSecret,
+    clock: Arc<dyn Clock>,
+    accounts: Cache<SourceId, Arc<Account>>,
+    failing: ArcSwap<BTreeMap<UpstreamId, Failure>>,
+}
+
+impl Passwords {
+    /// `exchange` must reach any address, as metadata services have link-local ones. Its URLs never come from a request.
+    pub fn new(exchange: Arc<dyn HttpExchange>, clock: Arc<dyn Clock>, is_own_secret: IsOwnSecret) -> Arc<Self> {
+        let cloud = CloudApi { exchange, clock: Arc::clone(&clock) };
+        let accounts = Cache::new(limits::SOURCES_IN_MEMORY);
+        Arc::new(Self { cloud, is_own_secret, clock, accounts, failing: ArcSwap::default() })
+    }
+
+    /// What an upstream signs in with now; `None` if it is anonymous. A connection test always obtains a new password.
+    pub(crate) async fn current(&self, view: &UpstreamView, is_test: bool) -> Result<Option<Login>, UpstreamFault> {
+        let method = view.upstream.settings.auth.method;
+        if method == AuthMethod::Password {
+            return stored(view).map_err(UpstreamFault::CredentialsSealed);
+        }
+        let account = self.accounts.get_or_default(&view.source);
+        let valid =
+            || account.state().login.filter(|(_, until)| self.clock.monotonic() < *until).map(|(login, _)| login);
+        // The password in a file may have been revoked when the file changed.
+        let is_forced = is_test || method == AuthMethod::File;
+        if is_forced || valid().is_none() {
+            let _renewal = account.renewal.lock().await;
+            if is_forced || account.state().renew_at <= self.clock.monotonic() {
+                Box::pin(self.renew(view, &account)).await;
+            }
+        }
+        match (valid(), account.state().failure) {
+            (Some(login), failure) if !is_test || failure.is_none() => Ok(Some(login)),
+            (_, Some((_, cause))) => Err(UpstreamFault::NotRenewed(cause)),
+            (_, None) => Err(UpstreamFault::NotRenewed("the new password has already expired".to_owned())),
+        }
+    }
+
+    /// The upstreams whose last renewal failed.
+    pub(crate) fn failures(&self) -> Vec<Failure> {
+        self.failing.load().values().cloned().collect()
+    }
+
+    /// Renews the passwords of all upstreams when they are due, also without pulls. Never returns.
+    pub async fn run(self: &Arc<Self>, snapshots: &Snapshots, metrics: &UpstreamMetrics) {
+        let is_renewed = |view: &Arc<UpstreamView>| view.upstream.settings.auth.method != AuthMethod::Password;
+        loop {
+            let mut failing = BTreeMap::new();
+            for view in snapshots.current().upstreams().filter(|view| is_renewed(view)) {
+                let account = self.accounts.get_or_default(&view.source);
+                let PasswordState { renew_at, failure, .. } = account.state();
+                let now = self.clock.monotonic();
+                if let Some((_, cause)) = failure {
+                    let failure = (view.upstream.group, view.source.clone(), now, UpstreamFault::NotRenewed(cause));
+                    failing.insert(view.upstream.id, failure);
+                }
+                if renew_at <= now
+                    && let Ok(renewal) = Arc::clone(&account.renewal).try_lock_owned()
+                {
+                    let (passwords, view) = (Arc::clone(self), Arc::clone(view));
+                    tokio::spawn(async move {
+                        passwords.renew(&view, &account).await;
+                        drop(renewal);
+                    });
+                }
+            }
+            for upstream in self.failing.load().keys().chain(failing.keys()) {
+                metrics.renewal_fails(*upstream, failing.contains_key(upstream));
+            }
+            self.failing.store(Arc::new(failing));
+            snapshots.wait_until(|snapshot| snapshot.upstreams().any(is_renewed)).await;
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    async fn renew(&self, view: &UpstreamView, account: &Account) {
+        let began = self.clock.monotonic();
+        let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, self.obtain(view)).await;
+        let mut state = account.state.lock().unwrap_or_else(PoisonError::into_inner);
+        match renewed.unwrap_or_else(|_| Err(format!("no answer within {RENEWAL_TIMEOUT:?}"))) {
+            Ok((login, lifetime)) => {
+                // It must not expire on the way.
+                state.login = Some((login, began.after(lifetime - (lifetime / 10).min(Duration::from_secs(60)))));
+                let is_file = view.upstream.settings.auth.method == AuthMethod::File;
+                state.renew_at = began.after(if is_file { CHECK_EVERY } else { (lifetime / 2).min(RENEWED_AFTER_MAX) });
+                if state.failure.take().is_some() {
+                    info!(upstream = %view.label, "the credentials of the upstream are renewed again");
+                }
+            }
+            Err(cause) => {
+                let since = state.failure.as_ref().map_or(began, |(since, _)| *since);
+                if since == began {
+                    warn!(upstream = %view.label, cause, "the credentials of an upstream cannot be renewed; cached images are still served");
+                }
+                state.renew_at =
+                    self.clock.monotonic().after((began.since(since) / 2).clamp(CHECK_EVERY, RETRY_AFTER_MAX));
+                state.failure = Some((since, cause));
+            }
+        }
+    }
+
+    async fn obtain(&self, view: &UpstreamView) -> Renewed {
+        let settings = &view.upstream.settings;
+        let Auth { method, account, file } = &settings.auth;
+        let role = Some(account.as_str()).filter(|role| !role.is_empty());
+        let url = settings.url.api("");
+        let host = url.host_str().unwrap_or_default();
+        let keys = stored(view).map_err(|_| "the stored keys cannot be decrypted")?;
+        match (AuthMethod::of_cloud_at(&settings.url).filter(|cloud| cloud == method), keys) {
+            _ if *method == AuthMethod::File => {
+                let password =
+                    self.read(file).await.map_err(|error| format!("the file {file} cannot be used: {error}"))?;
+                Ok((Login { username: account.clone(), password }, Duration::MAX))
+            }
+            (Some(AuthMethod::Aws), keys) => aws::login(&self.cloud, host, keys, role).await,
+            // These registries take the keys themselves.
+            (Some(_), Some(keys)) if role.is_none() => Ok((keys, Duration::MAX)),
+            (Some(AuthMethod::Google), keys) => google::login(&self.cloud, keys, role).await,
+            (Some(AuthMethod::Azure), None) => azure::login(&self.cloud, host, role).await,
+            _ => Err("its address is no registry of that cloud".to_owned()),
+        }
+    }
+
+    async fn read(&self, path: &str) -> std::io::Result<Secret> {
+        let refused = |reason| Err(std::io::Error::other(reason));
+        // Opening a pipe would block a thread for ever.
+        let file = tokio::fs::metadata(path).await?;
+        if !file.is_file() || file.len() > limits::CREDENTIAL_MAX as u64 {
+            return refused("it is no regular file of at most 16 KiB");
+        }
+        let text = tokio::fs::read_to_string(path).await?;
+        match text.trim_end_matches(['\r', '\n']) {
+            // Also for the files of /proc, which have no size.
+            _ if text.len() as u64 != file.len() => refused("it has changed while it was read"),
+            "" => refused("it is empty"),
+            text if text.starts_with("-----BEGIN") => refused("it holds a key or a certificate"),
+            text if (self.is_own_secret)(text) => refused("it holds a secret of Roadstead itself"),
+            text => Ok(Secret::new(text)),
+        }
+    }
+}
+
+fn stored(view: &UpstreamView) -> Result<Option<Login>, String> {
+    match view.sign_in.clone() {
+        UpstreamCredentials::Anonymous => Ok(None),
+        UpstreamCredentials::Password { username, password } => Ok(Some(Login { username, password })),
+        UpstreamCredentials::Sealed(reason) => Err(reason),
+    }
+}

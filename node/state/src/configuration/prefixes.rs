@@ -1,0 +1,65 @@
+//! The prefixes of registries. One that a group has used passes to another only after an admin has released it.
+
+use roadstead_proto::configuration::prefix::{Prefix, PrefixClaim};
+use roadstead_proto::configuration::registry::{Group, Registry};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+
+use crate::rows::{load, load_all, store};
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context};
+
+/// Most former prefixes of a group. Beyond that, its oldest one is released.
+const FORMER_MAX: usize = 100;
+
+fn key(prefix: &Prefix) -> &[u8] {
+    prefix.as_str().as_bytes()
+}
+
+fn is_in_use(context: &Context<'_>, claim: &PrefixClaim) -> Result<bool, ApplyError> {
+    let registry: Option<Registry> = load(context.rows, Table::Registries, &id_key(claim.registry.0))?;
+    Ok(registry.is_some_and(|registry| registry.prefix.as_ref() == Some(&claim.prefix)))
+}
+
+/// The prefix that a registry gets. If it is taken, a chosen one is refused, and one that follows from the name is left out.
+pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) -> Result<Option<Prefix>, ApplyError> {
+    let first_group = context.rows.scan(Table::Groups, &[], None, 1)?.pop();
+    let is_first = first_group.is_none_or(|(key, _)| key == id_key(group.id.0));
+    let wanted = registry.chosen_prefix.clone().or_else(|| Prefix::of_name(&group.path, is_first, &registry.name));
+    let Some(wanted) = wanted else { return Ok(None) };
+    let refusal = match load::<PrefixClaim>(context.rows, Table::Prefixes, key(&wanted))? {
+        Some(claim) if claim.registry != registry.id && is_in_use(context, &claim)? => {
+            Refusal::PrefixInUse(claim.registry)
+        }
+        Some(claim) if claim.group_path != group.path => Refusal::PrefixReserved,
+        _ => return Ok(Some(wanted)),
+    };
+    if registry.chosen_prefix.is_some() { Err(refusal.into()) } else { Ok(None) }
+}
+
+/// Records the prefix of a registry that has just been stored.
+pub(super) fn claim(context: &mut Context<'_>, group: &Group, registry: &Registry) -> Result<(), ApplyError> {
+    let Some(prefix) = registry.prefix.clone() else { return Ok(()) };
+    let claim = PrefixClaim { prefix, group_path: group.path.clone(), registry: registry.id, since: context.revision };
+    store(context.rows, Table::Prefixes, key(&claim.prefix), &claim)?;
+    let mut former = Vec::new();
+    for claim in load_all::<PrefixClaim>(context.rows, Table::Prefixes, &[])? {
+        if claim.group_path == group.path && !is_in_use(context, &claim)? {
+            former.push(claim);
+        }
+    }
+    former.sort_by_key(|claim| claim.since);
+    let mut oldest = former.iter().rev().skip(FORMER_MAX);
+    Ok(oldest.try_for_each(|claim| context.rows.delete(Table::Prefixes, key(&claim.prefix)))?)
+}
+
+pub(crate) fn release(context: &mut Context<'_>, prefix: &Prefix) -> Result<Outcome, ApplyError> {
+    if let Some(claim) = load::<PrefixClaim>(context.rows, Table::Prefixes, key(prefix))? {
+        if is_in_use(context, &claim)? {
+            return Err(Refusal::PrefixInUse(claim.registry).into());
+        }
+        context.rows.delete(Table::Prefixes, key(prefix))?;
+        context.configuration_changed();
+    }
+    Ok(Outcome::Done)
+}

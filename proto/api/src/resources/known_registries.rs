@@ -1,0 +1,89 @@
+//! The registries that the first start, `upstream add` and the forms know.
+
+use roadstead_proto::configuration::upstream::UpstreamUrl;
+
+use super::upstream_auth::AuthMethod;
+
+/// A common registry, with the settings that suit it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KnownRegistry {
+    /// The usual name of its upstream.
+    pub name: &'static str,
+    pub label: &'static str,
+    /// For a cloud, an example: each customer has an address of its own.
+    pub url: &'static str,
+    pub auth: AuthMethod,
+    /// What it calls the user name and the password, and what they are for. `None` if it has no accounts.
+    pub credentials: Option<[&'static str; 3]>,
+    /// What it calls `auth_as`.
+    pub acts_as: Option<&'static str>,
+    pub host_only: bool,
+    /// Such a registry answers only with an account.
+    pub hardened: bool,
+}
+
+const fn public(name: &'static str, label: &'static str, url: &'static str) -> KnownRegistry {
+    let auth = AuthMethod::Password;
+    KnownRegistry { name, label, url, auth, credentials: None, acts_as: None, host_only: false, hardened: false }
+}
+
+const PRIVATE: &str = "Only for private images.";
+const OR_MACHINE: &str = "Empty: the identity of the gateway’s machine or pod. That takes an admin.";
+
+/// In the order in which they are usually asked.
+pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
+    KnownRegistry {
+        credentials: Some(["Docker ID", "Access token", "Optional. An account has a higher pull limit."]),
+        ..public("docker-hub", "Docker Hub", "https://registry-1.docker.io")
+    },
+    public("mcr", "Microsoft (mcr.microsoft.com)", "https://mcr.microsoft.com"),
+    KnownRegistry {
+        credentials: Some(["Robot account", "Token", PRIVATE]),
+        ..public("quay", "Quay (quay.io)", "https://quay.io")
+    },
+    KnownRegistry {
+        credentials: Some(["GitHub user", "Token with read:packages", PRIVATE]),
+        host_only: true,
+        ..public("ghcr", "GitHub (ghcr.io)", "https://ghcr.io")
+    },
+    KnownRegistry {
+        host_only: true,
+        ..public("kubernetes", "Kubernetes (registry.k8s.io)", "https://registry.k8s.io")
+    },
+    KnownRegistry {
+        credentials: Some(["Docker ID", "Access token", "dhi.io answers only with a Docker account."]),
+        hardened: true,
+        ..public("dhi", "Docker Hardened Images (dhi.io)", "https://dhi.io")
+    },
+    KnownRegistry {
+        auth: AuthMethod::Aws,
+        credentials: Some(["Access key ID", "Secret access key", OR_MACHINE]),
+        acts_as: Some("ARN of a role to assume"),
+        ..public("ecr", "Amazon ECR", "https://123456789012.dkr.ecr.eu-west-1.amazonaws.com")
+    },
+    KnownRegistry {
+        auth: AuthMethod::Google,
+        credentials: Some(["User name, _json_key", "Key of a service account (JSON)", OR_MACHINE]),
+        acts_as: Some("Service account to impersonate"),
+        ..public("gar", "Google Artifact Registry", "https://europe-west3-docker.pkg.dev")
+    },
+    KnownRegistry {
+        auth: AuthMethod::Azure,
+        credentials: Some(["Client ID of a service principal", "Client secret", OR_MACHINE]),
+        acts_as: Some("Client ID of the managed identity, if there are several"),
+        ..public("acr", "Azure Container Registry", "https://example.azurecr.io")
+    },
+];
+
+impl KnownRegistry {
+    /// Finds one by its name or its host.
+    pub fn find(text: &str) -> Option<&'static Self> {
+        let url = format!("https://{text}").parse::<UpstreamUrl>().ok();
+        let is_at = |known: &Self| url.iter().zip(known.url.parse().ok()).any(|(url, own)| url.is_same_address(&own));
+        KNOWN_REGISTRIES.iter().find(|known| known.name == text || !known.is_cloud() && is_at(known))
+    }
+
+    pub fn is_cloud(&self) -> bool {
+        self.auth != AuthMethod::Password
+    }
+}

@@ -1,0 +1,86 @@
+//! Where the password of an upstream comes from: from the metadata, from a file, or from a cloud.
+
+use sha2::{Digest as _, Sha256};
+
+use super::credentials::CredentialId;
+use super::url::UpstreamUrl;
+pub use crate::pb::meta::v1::AuthMethod;
+
+/// How the failure of an upstream begins if no new password can be obtained.
+pub const NOT_RENEWED: &str = "its credentials cannot be renewed";
+
+/// For a cloud, the stored credentials are its keys. Without any, each gateway uses the identity of its machine or pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Auth {
+    pub method: AuthMethod,
+    /// The role, service account or managed identity to act as, or the user name for a file. May be empty.
+    pub account: String,
+    /// The path of the password on each gateway, for [`AuthMethod::File`].
+    pub file: String,
+}
+
+impl Auth {
+    /// The identity of the account, by that of the stored credentials. No renewal changes it.
+    pub fn identity(&self, stored: CredentialId) -> CredentialId {
+        let Self { method, account, file } = self;
+        if *method == AuthMethod::Password {
+            return stored;
+        }
+        let hash = Sha256::new().chain_update(stored.0).chain_update(format!("{}\n{account}\n{file}", *method as i32));
+        CredentialId(*hash.finalize().first_chunk().expect("a hash has 32 bytes"))
+    }
+}
+
+impl AuthMethod {
+    pub fn is_cloud(self) -> bool {
+        !matches!(self, Self::Password | Self::File)
+    }
+
+    /// The cloud whose own registry service is at this address. No other address gets its credentials.
+    pub fn of_cloud_at(url: &UpstreamUrl) -> Option<Self> {
+        let url = Some(url.api("")).filter(|url| url.scheme() == "https" && url.port().is_none())?;
+        let host = url.host_str()?;
+        match host.split('.').collect::<Vec<_>>()[..] {
+            ["gcr", "io"] | [_, "gcr", "io"] => Some(Self::Google),
+            [location, "pkg", "dev"] if location.ends_with("-docker") => Some(Self::Google),
+            [_, "azurecr", "io"] => Some(Self::Azure),
+            _ => ecr_region(host).map(|_| Self::Aws),
+        }
+    }
+}
+
+/// The region of a private registry of Amazon ECR. Customers control other hosts of these domains, such as
+/// `123456789012.dkr.ecr.s3-eu-west-1.amazonaws.com`, which is a bucket.
+pub fn ecr_region(host: &str) -> Option<&str> {
+    let ([account, "dkr", "ecr" | "ecr-fips", region, "amazonaws", "com"]
+    | [account, "dkr", "ecr", region, "amazonaws", "com", "cn"]
+    | [account, "dkr-ecr" | "dkr-ecr-fips", region, "on", "aws"]) = host.split('.').collect::<Vec<_>>()[..]
+    else {
+        return None;
+    };
+    let (area, number) = region.rsplit_once('-')?;
+    let is_area = area.find('-') == Some(2) && area.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    (is_area && number.parse::<u8>().is_ok() && account.len() == 12 && account.parse::<u64>().is_ok()).then_some(region)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_registry_hosts_of_a_cloud_count_as_that_cloud() {
+        for (url, cloud) in [
+            ("https://123456789012.dkr.ecr.eu-west-1.amazonaws.com/v2/team", Some(AuthMethod::Aws)),
+            ("https://123456789012.dkr-ecr.us-gov-west-1.on.aws", Some(AuthMethod::Aws)),
+            ("https://europe-west3-docker.pkg.dev", Some(AuthMethod::Google)),
+            ("https://shop.azurecr.io", Some(AuthMethod::Azure)),
+            ("http://shop.azurecr.io", None),
+            ("https://shop.azurecr.io.example", None),
+            ("https://123456789012.dkr.ecr.s3.amazonaws.com", None),
+            ("https://123456789012.dkr.ecr.s3-eu-west-1.amazonaws.com", None),
+            ("https://evilgcr.io", None),
+        ] {
+            assert_eq!(AuthMethod::of_cloud_at(&url.parse().unwrap()), cloud, "{url}");
+        }
+    }
+}
