@@ -107,5 +107,11 @@ fn one_download(history: &History, said: &Statement, tolerance: Seconds) -> Opti
     // Without ranges, an upstream can show only by the whole blob that one of its repositories has it.
     let is_proof =
         history.products[said.upstream].quirk == Some(Quirk::NoRanges) && said.repository != earlier.repository;
-    Some(has_failed || has_changed || is_proof)
+    // The earlier response was closed before its end, when ranges took over. After them the download goes on, and does not restart.
+    let is_range = |other: &Statement| {
+        let is_sent = other.method == said.method && matches!(other.meaning, Meaning::Here(_));
+        is_sent && other.target == said.target && other.bytes.is_empty() && (earlier.at..said.at).contains(&other.at)
+    };
+    let follows_ranges = said.bytes.start > earlier.bytes.start && history.statements.iter().any(is_range);
+    Some(has_failed || has_changed || is_proof || follows_ranges)
 }

@@ -53,7 +53,7 @@ impl FarRanges {
         range: &Range<u64>,
     ) -> Option<Bytes> {
         let length = range.end - range.start;
-        let (received, _) = download.transferred();
+        let (received, ..) = download.transferred();
         if !(1..=SMALL_BYTES).contains(&length) || range.start < received + FAR_BYTES {
             return None;
         }

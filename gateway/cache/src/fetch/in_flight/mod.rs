@@ -105,6 +105,8 @@ pub(super) struct Download {
     followers: watch::Sender<usize>,
     /// Bytes sent to them.
     relayed: AtomicU64,
+    /// Bytes that an upstream without ranges has sent again after a break. The download does not stall while they arrive.
+    repeated: AtomicU64,
     /// Bytes that clients have requested from the upstream beside the download.
     passed_through: AtomicU64,
     /// Further readers. Access to a running download requires the same proof as access to stored bytes.
@@ -135,6 +137,7 @@ impl Download {
             replaces: Mutex::new(replaces),
             copied: OnceLock::new(),
             followers: watch::Sender::new(0),
+            repeated: AtomicU64::new(0),
             passed_through: AtomicU64::new(0),
             relayed: AtomicU64::new(0),
             readers: Mutex::default(),
@@ -235,9 +238,9 @@ impl Download {
         drop(self.followers.subscribe().wait_for(|followers| *followers > 0).await);
     }
 
-    /// The bytes that were received, and those that were sent to followers.
-    pub(super) fn transferred(&self) -> (u64, u64) {
-        (self.progress.borrow().received, self.relayed.load(Ordering::Relaxed))
+    /// The bytes that were received, sent to followers, and received again.
+    pub(super) fn transferred(&self) -> (u64, u64, u64) {
+        (self.progress.borrow().received, self.relayed.load(Ordering::Relaxed), self.repeated.load(Ordering::Relaxed))
     }
 
     /// Counts bytes that are requested beside the download. Returns their sum.

@@ -1,6 +1,7 @@
 //! Reads a body from an upstream into a download, and resumes it when it breaks off.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::StreamExt as _;
 use futures::future::poll_immediate;
@@ -168,6 +169,7 @@ impl UpstreamDownload<'_> {
             skip -= repeated;
             let piece = piece.split_off(usize::try_from(repeated).unwrap_or(usize::MAX).min(piece.len()));
             if piece.is_empty() {
+                self.download.repeated.fetch_add(repeated, Ordering::Relaxed);
                 continue;
             }
             if writer.received_bytes() + piece.len() as u64 > most {
