@@ -6,13 +6,16 @@ use reqwest::Method;
 use roadstead_loadtest::image::{Blob, Image};
 use roadstead_loadtest::registry::{Bandwidth, Config, Effect, Fault, Kind, Redirect};
 
-use crate::support::world::{World, blob, eventually, pause_time};
+use crate::support::world::{World, blob, eventually, manifest, pause_time};
 
 async fn with_slow_cdn(size: u64) -> (World, Blob) {
+    with_slow_connections(size, Some(Redirect::default())).await
+}
+
+async fn with_slow_connections(size: u64, redirect: Option<Redirect>) -> (World, Blob) {
     pause_time();
     let bandwidth = Bandwidth { total: None, per_connection: Some(size / 4) };
-    let mut world =
-        World::with(vec![Config { bandwidth, redirect: Some(Redirect::default()), ..Config::default() }], |_| {}).await;
+    let mut world = World::with(vec![Config { bandwidth, redirect, ..Config::default() }], |_| {}).await;
     world.limits.smallest_range = Some(64 << 10);
     world.restart().await;
     let image = Image::builder(1).layers(&[size]).build();
@@ -53,6 +56,41 @@ async fn no_fault_of_ranges_reaches_the_client() {
         assert!(world.upstream().counters().ranged() > ranges, "{fault:?}");
         world.restart().await;
     }
+}
+
+/// Pulls a new layer, and returns whether that took ranges.
+async fn takes_ranges(world: &World, seed: u64) -> bool {
+    let image = Image::builder(seed).layers(&[1_000_000]).build();
+    let layer = image.layers()[0].digest();
+    let before = world.upstream().counters().ranged();
+    world.upstream().push("a", "x", &image);
+    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+    world.upstream().counters().ranged() > before
+}
+
+#[tokio::test]
+async fn a_busy_server_gets_ranges_again_after_seconds() {
+    let (world, _) = with_slow_cdn(1_000_000).await;
+    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::CdnGet).skip(1).times(1)]);
+    assert!(takes_ranges(&world, 2).await);
+    world.clock.advance(Duration::from_secs(10));
+    assert!(takes_ranges(&world, 3).await);
+}
+
+#[tokio::test]
+async fn a_registry_that_limits_its_requests_gets_no_ranges() {
+    let (world, _) = with_slow_connections(1_000_000, None).await;
+    world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on(Kind::BlobGet).skip(1).times(1)]);
+    assert!(takes_ranges(&world, 2).await);
+    world.clock.advance(Duration::from_secs(23 * 3600));
+    assert!(!takes_ranges(&world, 3).await);
+    world.clock.advance(Duration::from_secs(3600));
+    assert!(takes_ranges(&world, 4).await);
+
+    let left = [Fault::header("ratelimit-limit", "100;w=21600"), Fault::header("ratelimit-remaining", "2;w=21600")];
+    world.upstream().set_faults(left);
+    world.get(&manifest("a", "x")).await;
+    assert!(!takes_ranges(&world, 5).await, "its limit is near");
 }
 
 #[tokio::test]

@@ -36,6 +36,9 @@ use crate::requests::concurrency_limits::request_slots;
 use crate::requests::deadline::Deadline;
 use crate::requests::statistics::{RequestCounter, StatisticsSink};
 
+/// How long a source gets no ranges after it has ignored or refused one, or has damaged a layer.
+pub(super) const RANGES_PAUSE: Duration = Duration::from_secs(10 * 60);
+
 pub(super) type ChallengeKey = (UpstreamId, SourceId, RepositoryName);
 
 /// One request in a chain of redirects. The fields are those of [`HttpRequest`].
@@ -55,8 +58,8 @@ pub struct UpstreamClient {
     pub(super) tokens: Arc<UpstreamTokens>,
     /// The last challenge of each repository.
     pub(super) challenges: Remembered<ChallengeKey, SentChallenge>,
-    /// Sources that have ignored or refused ranges.
-    pub(super) without_ranges: Remembered<SourceId, ()>,
+    /// Sources that have ignored or refused ranges, with the length of their pause.
+    pub(super) without_ranges: Remembered<SourceId, Duration>,
     pub(super) guard: Arc<CredentialGuard>,
     pub(super) breakers: CircuitBreakers,
     pub(super) metrics: UpstreamMetrics,
@@ -235,12 +238,14 @@ impl UpstreamClient {
     pub fn count_damage(&self, view: &UpstreamView, requester: &Requester) {
         self.counter(view, requester).add_total(Counts { upstream_faults: 1, ..Counts::default() });
         // Its ranges may be what is wrong.
-        self.avoid_ranges(view);
+        self.avoid_ranges(view, RANGES_PAUSE);
     }
 
-    /// Downloads from this source use one connection for a while.
-    pub(super) fn avoid_ranges(&self, view: &UpstreamView) {
-        self.without_ranges.insert(view.source.clone(), (), Duration::from_secs(10 * 60));
+    /// Downloads from this source use one connection for `pause`, unless a longer pause has begun.
+    pub(super) fn avoid_ranges(&self, view: &UpstreamView, pause: Duration) {
+        if self.without_ranges.get(&view.source).is_none_or(|running| running <= pause) {
+            self.without_ranges.insert(view.source.clone(), pause, pause);
+        }
     }
 
     pub fn passwords(&self) -> &Arc<Passwords> {

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -159,6 +159,17 @@ impl Folder {
         self.index().remove(object);
         fs::remove_file(self.path(object))
             .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    }
+
+    /// Evicts `bytes`, if the tier has as many on the file system of `file`. Returns whether it has.
+    pub(super) fn make_room_for(&self, file: &File, bytes: u64) -> io::Result<bool> {
+        let Some(limit) = self.index().bytes().checked_sub(bytes) else { return Ok(false) };
+        if file.metadata()?.dev() != fs::metadata(&self.config.path)?.dev() {
+            return Ok(false);
+        }
+        self.evict(None, 0, limit)?;
+        self.metrics.set_usage(self.usage());
+        Ok(true)
     }
 
     /// Returns whether an object may grow by `bytes`.

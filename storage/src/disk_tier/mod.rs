@@ -1,7 +1,7 @@
 //! Copies of a bucket's objects on the disk of this gateway.
 //!
 //! The tier is disposable: none of its errors reaches a reader, who gets the bytes from the bucket instead. So nothing is synced,
-//! and [a file](mod@file) proves its own content. One task changes the files, and no reader waits for it.
+//! and [a file](mod@file) proves its own content. One task writes the files, and no reader waits for it.
 
 mod eviction_order;
 mod file;
@@ -224,6 +224,12 @@ impl DiskTier {
     /// Keeps the unnamed file of a verified download, without copying it. It has to be on the file system of the tier.
     pub fn keep_file(&self, object: ObjectKey, file: Arc<File>, tags: BlockTags) {
         self.queue(move |folder| folder.link(object, &file, tags));
+    }
+
+    /// Frees `bytes` for the file of a download, and returns whether it has. A download that would not fit even then evicts nothing.
+    /// Blocks.
+    pub fn make_room_for(&self, file: &File, bytes: u64) -> bool {
+        bytes > 0 && self.folder.make_room_for(file, bytes).unwrap_or(false)
     }
 
     /// Removes the copy of an object, without waiting for the disk. Returns whether there was one.

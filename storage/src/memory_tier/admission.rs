@@ -4,7 +4,7 @@
 //! is read enters. After that, moka admits a chunk only if it is requested more often than the one that it would evict (TinyLFU). A
 //! chunk that is not admitted stays with its reader, as far as the budget for that allows.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use roadstead_proto::limits::CHUNK_BYTES;
 
@@ -20,7 +20,12 @@ pub(super) enum ChunkState {
     /// The memory tier holds the chunk, or has evicted it since.
     Memory(Weak<Chunk>),
     Held(Arc<Chunk>, #[expect(dead_code, reason = "its drop returns the bytes to the budget")] ReadBudgetShare),
+    /// The chunk stays in the budget for reading ahead.
+    Borrowed(Arc<ExpiringChunk>),
 }
+
+/// A chunk that was read ahead, with its memory. It is taken away from a reader that stalls.
+pub(super) type ExpiringChunk = Mutex<Option<(Arc<Chunk>, ReadBudgetShare)>>;
 
 /// Decides what holds a loaded chunk: the memory tier if it admitted the chunk, otherwise the reader if the budget
 /// allows it.

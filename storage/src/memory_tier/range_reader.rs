@@ -11,7 +11,7 @@ use roadstead_proto::trace;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::admission::{ChunkState, choose_holder};
+use super::admission::{ChunkState, ExpiringChunk, choose_holder};
 use super::loader::{LoadedObject, Loader};
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
@@ -27,9 +27,6 @@ pub(super) const PIECE_BYTES: usize = 32 * 1024;
 /// How long a chunk that was read ahead waits for its reader. A client that stalls must not keep the memory from others.
 const READ_AHEAD_KEPT_FOR: Duration = Duration::from_secs(2);
 
-/// A chunk that was read ahead, until its reader takes it.
-type WaitingChunk = Mutex<Option<(Arc<Chunk>, ReadBudgetShare)>>;
-
 /// A read of one range of an object.
 #[derive(Debug)]
 pub(super) struct RangeReader {
@@ -41,7 +38,7 @@ pub(super) struct RangeReader {
     index: u64,
     chunk: ChunkState,
     /// Created by the first chunk that is not in memory.
-    ahead: Option<ReadAhead<Result<Weak<WaitingChunk>, StorageError>>>,
+    ahead: Option<ReadAhead<Result<Weak<ExpiringChunk>, StorageError>>>,
     /// Index of the chunk that is read by blocks. Its access was already counted by the memory tier.
     by_block: Option<u64>,
     /// When the last load ended that was not a read-ahead.
@@ -100,6 +97,7 @@ impl RangeReader {
         match &self.chunk {
             ChunkState::None => None,
             ChunkState::Memory(chunk) => chunk.upgrade(),
+            ChunkState::Borrowed(borrowed) => borrowed.lock().ok()?.as_ref().map(|(chunk, _)| Arc::clone(chunk)),
             ChunkState::Held(chunk, _) => Some(Arc::clone(chunk)),
         }
     }
@@ -112,8 +110,14 @@ impl RangeReader {
         if let Some((chunk, share)) = self.take_read_ahead(index).await? {
             // This counts the access for admission.
             self.loader.memory.get(&key).await;
-            let share = self.loader.reader_chunks.try_take(CHUNK_BYTES).unwrap_or(share);
-            return Ok(Some(self.enter(chunk, Some(share))));
+            self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, None);
+            if matches!(self.chunk, ChunkState::None) {
+                self.borrow(Arc::clone(&chunk), share);
+            } else {
+                drop(share);
+            }
+            self.read_ahead(index);
+            return Ok(Some(chunk));
         }
         // Counts one access per reader and chunk. Otherwise a single slow reader would make its blob look popular.
         let counts_access = self.by_block != Some(index) || self.loader.memory.contains(&key);
@@ -140,17 +144,24 @@ impl RangeReader {
         let keeps_up = self.loaded_at.replace(Instant::now()).is_some_and(|last| began - last < began.elapsed());
         self.ahead.take_if(|ahead| keeps_up && ahead.window() == 1);
         self.ahead.get_or_insert_with(|| ReadAhead::new(speed(chunk.len() as u64, began)));
-        Ok(Some(self.enter(chunk, held)))
+        self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, held);
+        if matches!(self.chunk, ChunkState::None) {
+            self.by_block = Some(index);
+        }
+        self.read_ahead(index);
+        Ok(Some(chunk))
     }
 
-    /// Makes a loaded chunk the current one.
-    fn enter(&mut self, chunk: Arc<Chunk>, held: Option<ReadBudgetShare>) -> Arc<Chunk> {
-        self.chunk = choose_holder(&self.loader, self.blob, self.index, &chunk, held);
-        if matches!(self.chunk, ChunkState::None) {
-            self.by_block = Some(self.index);
-        }
-        self.read_ahead(self.index);
-        chunk
+    /// Leaves the current chunk in the budget for reading ahead, for a limited time. Its rest is then read by blocks.
+    fn borrow(&mut self, chunk: Arc<Chunk>, share: ReadBudgetShare) {
+        let borrowed = Arc::new(Mutex::new(Some((chunk, share))));
+        let expiring = Arc::downgrade(&borrowed);
+        tokio::spawn(async move {
+            tokio::time::sleep(READ_AHEAD_KEPT_FOR).await;
+            drop(expiring.upgrade().and_then(|chunk| chunk.lock().ok()?.take()));
+        });
+        self.chunk = ChunkState::Borrowed(borrowed);
+        self.by_block = Some(self.index);
     }
 
     /// Waits for a chunk that is read ahead. `None` if it is not, or has waited for too long.

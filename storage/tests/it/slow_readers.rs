@@ -1,15 +1,17 @@
 //! Memory stays within its limit for any number of stalled readers, and they do not block other readers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use object_store::memory::InMemory;
 use roadstead_storage::blob::{BlobStore as _, BlobStream, ITEM_MAX_BYTES};
 use roadstead_storage::memory_tier::TieredStore;
 use roadstead_storage::testing::sample::{Sample, collect};
 use tempfile::TempDir;
 
-use crate::stores::{MIB, tier_at, tiered};
+use crate::stores::{MIB, tier_at, tier_over, tiered};
 
 const CHUNK: u64 = 4 * MIB;
 const MEMORY: u64 = 16 * MIB;
@@ -78,7 +80,13 @@ async fn stalled_readers_do_not_block_others() {
     assert!(other.read(&*store).await.unwrap() == other.bytes, "from the store");
     assert!(other.read(&*store).await.unwrap() == other.bytes, "from memory");
     drop(stalled);
-    assert!(store.bytes_in_memory() <= MEMORY);
+    // The tasks that read ahead for them end in the background.
+    let released = async {
+        while store.bytes_in_memory() > MEMORY {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), released).await.expect("the memory is released");
 }
 
 /// Items outlive their stream and still count.
@@ -93,4 +101,38 @@ async fn returned_items_are_counted_until_they_are_dropped() {
     assert!(used >= 2 * CHUNK, "the chunk counts for the memory tier and for the consumer: {used}");
     drop(items);
     assert_eq!(store.bytes_in_memory(), used - CHUNK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn paused_readers_give_back_the_memory_for_reading_ahead() {
+    let store = tiered(Arc::new(tier_over(Arc::new(InMemory::new())).await), 0, 2 * READERS);
+    let sample = Sample::new(4 * CHUNK as usize, 1);
+    sample.put(&*store).await;
+    let mut paused = Vec::new();
+    // Readers may hold four chunks. Each of these pauses in a chunk that was read ahead.
+    for _ in 0..4 {
+        let mut stream = store.get(&sample.key, sample.size(), CHUNK - 1..2 * CHUNK).await.unwrap();
+        stream.try_next().await.unwrap();
+        paused.push(stream);
+    }
+    let holders = stalled_readers_at_start(&store, &sample, 4).await;
+    for stream in &mut paused {
+        stream.try_next().await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(store.bytes_in_memory(), 4 * CHUNK);
+    drop(holders);
+    for stream in paused {
+        assert!(sample.bytes[..2 * CHUNK as usize].ends_with(&collect(stream).await.unwrap()));
+    }
+}
+
+async fn stalled_readers_at_start(store: &TieredStore, sample: &Sample, count: usize) -> Vec<BlobStream> {
+    let mut readers = Vec::new();
+    for _ in 0..count {
+        let mut stream = store.get(&sample.key, sample.size(), 0..CHUNK).await.unwrap();
+        stream.try_next().await.unwrap();
+        readers.push(stream);
+    }
+    readers
 }

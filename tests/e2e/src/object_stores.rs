@@ -254,6 +254,23 @@ async fn emulated_google_cloud_storage_keeps_blobs_over_a_restart_and_serves_sig
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_tier_makes_room_for_a_download() {
+    let (upstream, image) = upstream_with(Config::default(), &[10 << 20, 10 << 20, 10 << 20, 42 << 20]).await;
+    let sandbox = Sandbox::new();
+    let _s3 = start_s3(&sandbox);
+    sandbox.add_disk("data", 110);
+    sandbox.write("secret", SECRET_KEY);
+    sandbox.write("serve.toml", S3_SETTINGS);
+    let options = "--config serve.toml --data-dir data --min-free-space 1MiB";
+    let roadstead = sandbox.serve(&format!("{options} --upstream hub={}", upstream.url()));
+    for (kept, layer) in image.layers().iter().enumerate() {
+        eventually("the layer is kept", async || files(&sandbox.path("data/cache")).len() == kept).await;
+        pull_blob(&sandbox, layer);
+    }
+    assert!(!roadstead.stop().output().contains("there is no room to keep a download"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn over_minio_skopeo_gets_the_right_bytes_whatever_happens_to_the_disk_tier() {
     let World { upstream, sandbox, .. } = World::new().await;
     sandbox.run("mkdir -p minio/test");

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use futures::{FutureExt as _, StreamExt as _};
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Fault, Kind};
 use roadstead_proto::cache::entry::ObjectKey;
@@ -28,6 +28,8 @@ enum RegionState {
     /// The objects have been deleted.
     Missing,
     Hanging,
+    /// Each item of a body takes a second.
+    Slow,
     /// Bodies are interrupted after this many items.
     BreakingAfter(usize),
 }
@@ -64,6 +66,10 @@ impl BlobStore for RemoteRegion {
             RegionState::Available => self.store.get(key, size, range).await,
             RegionState::Missing => Err(StorageError::NotFound { key: *key }),
             RegionState::Hanging => std::future::pending().await,
+            RegionState::Slow => {
+                let late = |item| tokio::time::sleep(Duration::from_secs(1)).map(|()| item);
+                Ok(self.store.get(key, size, range).await?.then(late).boxed())
+            }
             RegionState::BreakingAfter(items) => {
                 let broken = futures::stream::iter([Err(StorageError::NotFound { key: *key })]);
                 Ok(self.store.get(key, size, range).await?.take(items).chain(broken).boxed())
@@ -137,6 +143,22 @@ async fn content(world: &World, region: &str, repository: &str, digest: &str) ->
 async fn wait_until_recorded_in(world: &World, region: &str, digest: &str) {
     let recorded = async || content(world, region, "a", digest).await.location.is_some();
     eventually("the region has its own copy", recorded).await;
+}
+
+#[tokio::test]
+async fn a_slow_copy_continues_in_ranges() {
+    pause_time();
+    let mut world = World::start().await;
+    let image = image(1);
+    let layer = image.layers()[0].digest();
+    pulled(&world, "a", &image).await;
+    let requests = world.upstream().counters().total();
+    world.limits.smallest_range = Some(64 << 10);
+    let (gateway, remote) = west(&world).await;
+    remote.set_state(RegionState::Slow);
+    assert_eq!(world.get_url(&gateway.url(&blob("a", layer))).await.digest(), layer);
+    assert!(remote.requests() > 8, "{} requests", remote.requests());
+    assert_eq!(world.upstream().counters().total(), requests);
 }
 
 #[tokio::test]

@@ -21,12 +21,17 @@ use super::blob_requests::parse_content_range;
 use super::deadline::Deadline;
 use super::headers::header;
 use super::send::{FinalHop, Purpose, UpstreamRequest};
-use crate::client::{Hop, UpstreamClient};
+use crate::client::{Hop, RANGES_PAUSE, UpstreamClient};
 use crate::error::UpstreamAnswer;
 use crate::health::by_source::Circuit;
 
 /// The label of these requests in metrics.
 const KIND: &str = "blob_range";
+
+/// How long a source gets no ranges after a response that says that the server is busy.
+const PAUSE_IF_BUSY: Duration = Duration::from_secs(10);
+/// The same if the registry itself limits the requests for blobs. Ranges would use up that limit again, and fail other pulls.
+const PAUSE_IF_LIMITED: Duration = Duration::from_secs(24 * 3600);
 
 /// The ranges of a blob at the server that sends it: the target of the registry's redirect, if there is one.
 pub struct BlobRanges {
@@ -76,10 +81,15 @@ impl RangeSource<ExchangeError> for BlobRanges {
             client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
         if !is_range(&response, &range, self.size) {
-            let is_overloaded =
-                matches!(response.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-            if is_overloaded || response.status.is_success() || !self.has_worked.load(Ordering::Relaxed) {
-                client.avoid_ranges(view);
+            match response.status {
+                StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => client.avoid_ranges(view, PAUSE_IF_LIMITED),
+                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                    client.avoid_ranges(view, PAUSE_IF_BUSY);
+                }
+                status if status.is_success() || !self.has_worked.load(Ordering::Relaxed) => {
+                    client.avoid_ranges(view, RANGES_PAUSE);
+                }
+                _ => {}
             }
             count("range_refused");
             return Err(ExchangeError::Connection(format!(
@@ -118,7 +128,7 @@ pub async fn read(
     request.headers = headers(range);
     let UpstreamAnswer::Here(response) = request.send(client, view).await.ok()? else { return None };
     if !is_range(&response, range, size) {
-        client.avoid_ranges(view);
+        client.avoid_ranges(view, RANGES_PAUSE);
         return None;
     }
     let mut body = response.body;

@@ -24,6 +24,7 @@
 //! ```
 
 use std::fs::File;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,6 +83,7 @@ struct HashWorker {
     written: u64,
     /// The tags of these bytes, if there is a disk tier.
     tags: Option<BlockTags>,
+    disk: Option<Arc<DiskTier>>,
 }
 
 /// The received part of a blob. It stays when the rest comes from another gateway or the upstream.
@@ -119,6 +121,7 @@ impl<'a> VerifyingWriter<'a> {
             target: SpoolTarget::Unnamed(None),
             written: 0,
             tags,
+            disk: disk.cloned(),
         };
         Self {
             download,
@@ -221,7 +224,7 @@ impl<'a> VerifyingWriter<'a> {
         }
         let mut worker = self.ready().await?;
         worker.hash(&self.batch);
-        let HashWorker { verifier, target, written, tags } = worker;
+        let HashWorker { verifier, target, written, tags, .. } = worker;
         verifier.finish().map_err(DownloadError::Corrupt)?;
         self.copy = tags.and_then(|tags| match &target {
             SpoolTarget::Unnamed(Some(unnamed)) if written == self.received_bytes => {
@@ -264,10 +267,11 @@ impl<'a> VerifyingWriter<'a> {
         let batch = std::mem::take(&mut self.batch);
         let unwritten = self.download.spool().unwritten();
         let spool = Arc::clone(self.download.spool());
+        let size = self.size.unwrap_or(self.received_bytes);
         self.job = Some(offload(move || {
             worker.hash(&batch);
             if let Some(pieces) = unwritten {
-                worker.write(&spool, &pieces);
+                worker.write(&spool, &pieces, size);
             }
             worker
         }));
@@ -291,8 +295,8 @@ impl HashWorker {
         pieces.iter().for_each(|piece| self.verifier.update(piece));
     }
 
-    /// Writes what does not fit in memory, to the first target that accepts it.
-    fn write(&mut self, spool: &Spool, pieces: &[Bytes]) {
+    /// Writes what does not fit in memory, to the first target that accepts it. `size` is that of the blob, as far as it is known.
+    fn write(&mut self, spool: &Spool, pieces: &[Bytes], size: u64) {
         while !matches!(self.target, SpoolTarget::Nowhere) {
             match self.write_here(spool, pieces) {
                 Ok(file) => {
@@ -302,10 +306,18 @@ impl HashWorker {
                     self.written += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
                     return spool.written(file, self.written);
                 }
+                Err(error) if self.takes_room_of_disk_tier(&error, size) => {}
                 Err(error) => self.target = self.next_target(&error),
             }
         }
         spool.unback();
+    }
+
+    /// Running downloads come before the copies in the disk tier. They need twice their size, see [`UnnamedFile::write`].
+    fn takes_room_of_disk_tier(&self, error: &SpoolError, size: u64) -> bool {
+        let (Some(disk), SpoolTarget::Unnamed(Some(unnamed))) = (&self.disk, &self.target) else { return false };
+        matches!(error, SpoolError::File { cause, .. } if cause.kind() == ErrorKind::StorageFull)
+            && disk.make_room_for(&unnamed.file, size.saturating_sub(self.written).saturating_mul(2))
     }
 
     fn write_here(&mut self, spool: &Spool, pieces: &[Bytes]) -> Result<Arc<dyn SpoolFile>, SpoolError> {

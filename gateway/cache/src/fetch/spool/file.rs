@@ -63,7 +63,8 @@ impl UnnamedFile {
         let length = bytes.len() as u64;
         let of_group = self.of_group.load(Ordering::Relaxed);
         FreeSpaceFloor(self.floor.0.saturating_add(of_group)).admit(&self.file, length).map_err(|error| {
-            io::Error::other(format!("{error} (including {of_group} bytes, as much as the group's downloads take)"))
+            let message = format!("{error} (including {of_group} bytes, as much as the group's downloads take)");
+            io::Error::new(error.kind(), message)
         })?;
         self.count(length);
         self.file.write_all_at(bytes, offset)
