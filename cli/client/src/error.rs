@@ -89,6 +89,8 @@ pub enum ClientError {
          it is with `roadstead upstream link {word}`", word = shell_word(.0)
     )]
     DuplicateUpstream(String, String),
+    #[error("the new upstream would never be asked: {0}. A second upstream for that host needs --owns")]
+    NeverAsked(String),
     #[error("{0} answers only with an account; add --username and --password-file")]
     NeedsAccount(&'static str),
     #[error("not cached: {0}; `roadstead cache list` shows what is")]

@@ -74,11 +74,14 @@ impl<'a> ImageNames<'a> {
         Ok(Self { api, registries: api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value() })
     }
 
-    /// The image with the registry of its prefix. A host that no registry mirrors may be another name of the server.
+    /// The image with the registry of its prefix. An unknown host that no registry mirrors may be another name of the server.
     pub(super) fn parse(&self, text: &str) -> Option<ImageReference> {
         let image: ImageReference = self.api.without_own_host(text).parse().ok()?;
         let mut mirrored = self.registries.iter().flat_map(|registry| &registry.mirrors);
-        let may_be_own = image.namespace.as_ref().is_none_or(|host| mirrored.all(|other| other != host.as_str()));
+        let may_be_own = image
+            .namespace
+            .as_ref()
+            .is_none_or(|host| !host.is_well_known() && mirrored.all(|other| other != host.as_str()));
         let registry_of = |prefix: &str| FullRegistry::with_prefix(&self.registries, prefix).filter(|_| may_be_own);
         Some(image.with_prefix(registry_of).unwrap_or(image))
     }

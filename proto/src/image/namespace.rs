@@ -6,10 +6,28 @@ use std::sync::Arc;
 
 use url::Url;
 
+use crate::configuration::upstream::AuthMethod;
 use crate::limits;
 
 /// Names of Docker Hub in image references and in the configuration of container engines.
 const DOCKER_HUB: [&str; 3] = ["docker.io", "index.docker.io", "registry-1.docker.io"];
+/// Well-known public registries besides Docker Hub.
+const PUBLIC: [&str; 14] = [
+    "cgr.dev",
+    "dhi.io",
+    "docker.elastic.co",
+    "ghcr.io",
+    "lscr.io",
+    "mcr.microsoft.com",
+    "nvcr.io",
+    "public.ecr.aws",
+    "quay.io",
+    "registry.access.redhat.com",
+    "registry.gitlab.com",
+    "registry.hub.docker.com",
+    "registry.k8s.io",
+    "registry.redhat.io",
+];
 
 /// The name of a registry: `docker.io`, `registry.example:5000`. It has visible ASCII characters in lower case only.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -55,6 +73,13 @@ impl Namespace {
     /// Whether this is a name of Docker Hub.
     pub fn is_docker_hub(&self) -> bool {
         DOCKER_HUB.contains(&self.as_str())
+    }
+
+    /// Whether this is a well-known public or cloud registry, and so cannot be a name of Roadstead itself.
+    pub fn is_well_known(&self) -> bool {
+        self.is_docker_hub()
+            || PUBLIC.contains(&self.as_str())
+            || format!("https://{self}").parse().is_ok_and(|url| AuthMethod::of_cloud_at(&url).is_some())
     }
 
     /// Whether both name the same registry.

@@ -1,7 +1,7 @@
 //! An image has the same names in all commands, and a name that cannot be read stops no other.
 
 use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Fault, Upstream};
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Fault, Upstream};
 
 use super::console::{Console, run_with_input};
 
@@ -98,4 +98,97 @@ async fn adding_an_upstream_that_the_group_has_uses_it_unless_a_setting_would_be
     let with_rule = console.types(&[&add[..], &["--rule", "deny secret/**"]].concat());
     assert!(with_rule.err.contains("as `local`, with other settings (rules)"), "{with_rule:?}");
     assert_eq!(console.json(&add)["registry_upstreams"][1]["registry_id"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_upstream_of_a_host_is_refused_if_it_would_never_be_asked() {
+    let console = Console::new().await;
+    console.does(&["upstream", "add", "ghcr", "--registry", "1"]);
+    console.does(&["upstream", "add", "ghcr", "--registry", "1"]);
+    let file = console.world.write("password", "hunter2");
+    let add = ["upstream", "add", "ghcr", "--registry", "1", "--username", "me", "--password-file", &file];
+    let advice = "roadstead upstream update ghcr --username";
+    let refused = console.fails(1, &add);
+    assert!(refused.contains("would never be asked") && refused.contains(advice), "{refused}");
+
+    let added = console.does(&[&add[..], &["--owns", "org/**"]].concat());
+    assert!(added.contains("gets the names that begin with ghcr.io/"), "{added}");
+    // Two upstreams now have that name.
+    let mut words = added.split_once("upstream update ").unwrap().1.split(' ');
+    assert_eq!(console.json(&["upstream", "show", words.next().unwrap().trim_matches('\'')])["id"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advised_command_adds_the_upstream_for_a_host() {
+    let console = Console::new().await;
+    console.does(&["registry", "create", "ci"]);
+    for name in ["docker-hub", "quay", "mcr", "ghcr"] {
+        console.does(&["upstream", "add", name, "--registry", "1"]);
+    }
+    for host in ["docker.io", "quay.io", "mcr.microsoft.com", "ghcr.io", "gcr.io"] {
+        let told = console.types(&["cache", "warm", &format!("{host}/a/b:1"), "--registry", "ci"]);
+        let text = format!("{}{}", told.out, told.err);
+        let command = text.split('`').find_map(|part| part.strip_prefix("roadstead ")).expect(&text);
+        let added = console.json(&command.split(' ').collect::<Vec<_>>());
+        assert_eq!(added["host_only"], matches!(host, "ghcr.io" | "gcr.io"), "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_host_of_another_registry_is_not_taken_for_that_of_the_server() {
+    let (console, image) = with_nginx().await;
+    console.does(&["registry", "create", "ci"]);
+    console.does(&["upstream", "link", "local", "--registry", "ci"]);
+    console.does(&["upstream", "add", "inner.example", "http://127.0.0.1:1", "--registry", "1", "--host-only", "true"]);
+    assert!(console.does(&["cache", "warm", "cache.example/ci/library/nginx:1.27"]).contains(image.digest()));
+    for host in ["gcr.io", "quay.io", "public.ecr.aws", "inner.example"] {
+        let name = format!("{host}/ci/library/nginx:1.27");
+        console.fails(1, &["cache", "delete", &name]);
+        let told = console.types(&["cache", "warm", &name, "--registry", "ci"]);
+        assert!(format!("{told:?}").contains(&format!("stands for {host}")), "{told:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warm_up_of_a_folder_names_what_it_leaves_out() {
+    let (console, _) = with_nginx().await;
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("vendor")).unwrap();
+    for (name, text) in [
+        ("Dockerfile", "FROM nginx:1.27 AS build-amd64\nFROM build-${TARGETARCH}"),
+        ("action.yml", "runs: {using: docker, image: Dockerfile}"),
+        ("site.yml", "image: /assets/logo.png"),
+        ("images.txt", "a/b:1"),
+        ("requirements.txt", "flask==3.0"),
+    ] {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
+    let told = console.types(&["cache", "warm", folder.path().to_str().unwrap()]);
+    assert!(told.code == Some(0) && !told.err.contains("requirements"), "{told:?}");
+    for text in ["build-${TARGETARCH}", "Dockerfile", "/assets/logo.png", "images.txt", "vendor"] {
+        assert!(told.err.contains(&format!("{text} is skipped")), "{text}: {told:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_a_missing_password_file_is_to_correct_the_file() {
+    let console = Console::new().await;
+    let auth = Auth::Basic(Credentials::new("robot", "hunter2"));
+    let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
+    let file = console.world.path("absent").display().to_string();
+    console.does(&[
+        "upstream",
+        "update",
+        "local",
+        "--upstream-url",
+        &private.url(),
+        "--auth",
+        "file",
+        "--auth-as",
+        "robot",
+        "--auth-file",
+        &file,
+    ]);
+    assert!(!console.world.get(&console.roadstead, "manifests/1").await.status().is_success());
+    console.until(|| console.types(&["why", "library/demo:1"]).out.contains("its role or its file")).await;
 }

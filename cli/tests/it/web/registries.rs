@@ -100,3 +100,24 @@ async fn a_warm_up_reports_each_image() {
     assert_eq!(page.html.matches("is cached").count(), 1, "{}", page.html);
     assert!(page.html.contains("<b>missing</b>:1") && page.html.contains("Finished."), "{}", page.html);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_that_would_never_be_asked_is_refused() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let url = world.upstream.url();
+    let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+    let fields = [
+        ("name", "second"),
+        ("url", &url),
+        ("username", "me"),
+        ("password", "hunter2"),
+        ("host_only", "on"),
+        ("action", "force"),
+        times[0],
+        times[1],
+    ];
+    let page = admin.send("/ui/registries/1/add", &fields).await;
+    assert!(page.html.contains("would never be asked: “local” gets the names"), "{}", page.html);
+}

@@ -285,10 +285,12 @@ fn labels<'a>(
 }
 
 impl Snapshot {
-    /// The name of an image as a pull from this registry reads it. A host that no upstream serves may be Roadstead's own, with a prefix.
+    /// The name of an image as a pull from this registry reads it. An unknown host that no upstream serves may be Roadstead's own,
+    /// with a prefix.
     pub fn locate(&self, view: &RegistryView, image: ImageReference) -> ImageReference {
-        let may_be_own =
-            view.limiting(image.namespace.as_ref()).is_some_and(|host| !view.namespaces.contains_key(host));
+        let may_be_own = view.limiting(image.namespace.as_ref()).is_some_and(|host| {
+            !host.is_well_known() && self.registries.values().all(|any| !any.namespaces.contains_key(host))
+        });
         let image = image.with_prefix(|prefix| self.prefixes.get(prefix).filter(|_| may_be_own)).unwrap_or(image);
         let host = image.namespace.as_ref();
         let name = host.map_or(Ok(image.repository.clone()), |host| format!("{host}/{}", image.repository).parse());

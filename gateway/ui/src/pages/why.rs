@@ -103,7 +103,9 @@ impl<'a> WhyPage<'a> {
         let mut upstreams = upstreams.iter().map(|upstream| &upstream.common);
         let upstream = upstreams.find(|upstream| why.summary.contains(&format!("`{}`", upstream.name)));
         let name = upstream.map_or("an upstream".to_owned(), |upstream| format!("“{}”", upstream.name));
-        let (reason, advice) = words(cause, &name);
+        let is_of_renewal = cause.is_of_renewal(&why.summary);
+        let (reason, advice) =
+            if is_of_renewal { (format!("{name} gets no new password"), None) } else { words(cause, &name) };
         self.headline = match self.story {
             _ if cause == Cause::Slow => "The pull worked, but it was slow.".to_owned(),
             Some(story) if !story.failed => format!("The pull worked, although {reason}."),
@@ -111,10 +113,10 @@ impl<'a> WhyPage<'a> {
         };
         advice.unwrap_or(&why.advice).clone_into(&mut self.advice);
         self.action = match (cause, upstream.filter(|upstream| self.visit.may_change(upstream.group_id))) {
-            (Cause::UpstreamCredentials, Some(upstream)) => {
+            (Cause::UpstreamCredentials, Some(upstream)) if !is_of_renewal => {
                 Some(("Replace the password", format!("/ui/upstreams/{}", upstream.id)))
             }
-            (Cause::UpstreamUnavailable | Cause::UpstreamTimeout, Some(upstream)) => {
+            (Cause::UpstreamUnavailable | Cause::UpstreamTimeout | Cause::UpstreamCredentials, Some(upstream)) => {
                 Some(("Test the connection", format!("/ui/upstreams/{}", upstream.id)))
             }
             (Cause::Rule, Some(upstream)) => Some(("See the rules", format!("/ui/upstreams/{}#rules", upstream.id))),

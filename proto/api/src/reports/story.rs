@@ -1,3 +1,4 @@
+use roadstead_proto::configuration::upstream::NOT_RENEWED;
 use roadstead_proto::limits;
 use roadstead_proto::records::story as domain;
 use roadstead_proto::records::story::search::STORIES_FOUND_MAX;
@@ -146,9 +147,17 @@ names! {
 }
 
 impl Cause {
-    /// What to do about it.
-    pub fn advice(self) -> &'static str {
+    /// Whether an upstream got no password from its cloud or its file, by the summary of the story.
+    pub fn is_of_renewal(self, summary: &str) -> bool {
+        self == Self::UpstreamCredentials && summary.contains(NOT_RENEWED)
+    }
+
+    /// What to do about it, given the summary of the story.
+    pub fn advice(self, summary: &str) -> &'static str {
         match self {
+            _ if self.is_of_renewal(summary) => {
+                "Nothing is wrong with the client or its token. The operator corrects the upstream's keys, its role or its file, and the gateway tries again."
+            }
             Self::UpstreamUnavailable | Self::UpstreamTimeout => {
                 "Nothing is wrong with the client or its token. Pull again later; `roadstead upstream test NAME` checks the upstream."
             }

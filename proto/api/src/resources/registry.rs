@@ -178,8 +178,10 @@ pub const WITHOUT_PATH: &str = ", and the path names no registry";
 /// The error for a name whose host no upstream of a registry serves.
 pub fn unknown_host(host: &Namespace, registry: u64) -> String {
     let word = shell_word(host);
+    // A known registry comes with its settings. Others would conflict with those of the upstream from the first start.
+    let option = if super::KnownRegistry::find(host.as_str()).is_some() { "" } else { " --host-only true" };
     format!(
-        "{UNKNOWN_NAMESPACE}{host}: add it with `roadstead upstream add {word} --registry {registry} --host-only true`, or mark a \
+        "{UNKNOWN_NAMESPACE}{host}: add it with `roadstead upstream add {word} --registry {registry}{option}`, or mark a \
          mirror of it with `--stands-for {word}`"
     )
 }

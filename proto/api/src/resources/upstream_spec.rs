@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{AuthFields, FullUpstream, GroupName, OnError, OnNotFound, Rule};
+use super::{AuthFields, FullRegistry, FullUpstream, GroupName, OnError, OnNotFound, Rule};
 use crate::schema::LINE;
 use crate::spec::{self, FieldError, Spec, invalid};
 
@@ -183,6 +183,39 @@ impl UpstreamSpec {
         })
     }
 
+    /// The upstream that would keep the names with this one's host, if this one were added to a registry.
+    pub fn host_conflict<'a>(&self, registry: &FullRegistry, all: &'a [FullUpstream]) -> Option<HostConflict<'a>> {
+        let group = registry.common.group_id;
+        let is_linked =
+            |one: &&FullUpstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == one.common.id);
+        let new = match self.duplicate_in(all, group) {
+            Some(existing) if is_linked(&existing) => return None,
+            Some(existing) => existing.naming()?,
+            None => serde_json::from_value::<FullUpstream>(self.stored().ok()?).ok()?.naming()?,
+        };
+        // As at the gateway: `stands_for` comes before the name, that before the address, and other groups come last.
+        let rank = |one: &UpstreamSettings, host: &Namespace| {
+            let hosts = [one.stands_for.clone(), Namespace::host(&one.name).ok(), one.url.namespace()];
+            hosts.iter().position(|own| own.as_ref().is_some_and(|own| own.is_same_registry(host)))
+        };
+        let linked = registry
+            .registry_upstreams
+            .iter()
+            .filter_map(|link| all.iter().find(|one| one.common.id == link.upstream_id));
+        let own = linked.filter(|one| one.common.group_id == group);
+        let keeper = |host: &Namespace| {
+            let ranked = own.clone().filter_map(|one| Some((rank(&one.naming()?, host)?, one)));
+            let (best, upstream) = ranked.min_by_key(|(rank, _)| *rank)?;
+            (best <= rank(&new, host)?).then_some(upstream)
+        };
+        let host = new.namespaces().next()?;
+        Some(HostConflict {
+            upstream: keeper(&host)?,
+            is_never_asked: new.needs_host() && new.namespaces().all(|host| keeper(&host).is_some()),
+            host: if host.is_docker_hub() { Namespace::docker_hub() } else { host },
+        })
+    }
+
     /// The settings that are neither the default nor those of `existing`, and so would be lost by using that in its place.
     pub fn differences(&self, existing: &FullUpstream) -> Vec<&'static str> {
         let (new, reported) = (self.stored().unwrap_or_default(), json!(existing));
@@ -197,6 +230,16 @@ impl UpstreamSpec {
     pub fn from_values(values: Map<String, Value>) -> Result<Self, serde_json::Error> {
         serde_json::from_value(values.into())
     }
+}
+
+/// A registry already has an upstream for the host of a new one.
+#[derive(Debug)]
+pub struct HostConflict<'a> {
+    pub host: Namespace,
+    /// The upstream that gets the names with this host.
+    pub upstream: &'a FullUpstream,
+    /// Whether no other name would reach the new upstream either.
+    pub is_never_asked: bool,
 }
 
 impl Spec for UpstreamSpec {

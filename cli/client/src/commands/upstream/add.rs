@@ -1,15 +1,16 @@
 //! `roadstead upstream add`: knows the common registries, and uses an upstream that the group already has.
 
 use roadstead_api::{
-    DUPLICATE_UPSTREAM, FullRegistry, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
+    DUPLICATE_UPSTREAM, FullRegistry, FullUpstream, HostConflict, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::AuthMethod;
 use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::text::shell_word;
 
 use super::lookup_order;
 use crate::error::{ClientError, PlanError};
-use crate::find::{Named as _, find};
+use crate::find::{Named as _, find, identify};
 use crate::output::cell;
 
 pub(super) fn long_about() -> String {
@@ -52,7 +53,7 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, PlanErr
     Ok(fields)
 }
 
-/// Returns the upstream, and a note if it is not a new one.
+/// Returns the upstream, and a note if it is not a new one or does not get the names with its host.
 pub(super) async fn run(
     api: &Api,
     registry: &str,
@@ -61,6 +62,15 @@ pub(super) async fn run(
     let registry: Received<FullRegistry> = find(api, registry).await?;
     let group = registry.common.group_id;
     let all = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
+    let conflict = fields.host_conflict(&registry, &all);
+    if let Some(conflict) = conflict.as_ref().filter(|conflict| conflict.is_never_asked) {
+        return Err(ClientError::NeverAsked(advice(api, conflict).await?));
+    }
+    // Runs after the creation, because the new upstream can make the name of the other one ambiguous.
+    let note = async || match &conflict {
+        Some(conflict) => advice(api, conflict).await.map(|advice| format!("\nThe upstream {advice}.\n")),
+        None => Ok(String::new()),
+    };
     let connection = &fields.common.connection;
     let lacks_account = |known: &&KnownRegistry| {
         known.hardened
@@ -76,7 +86,7 @@ pub(super) async fn run(
             Err(error) if error.to_string().contains(DUPLICATE_UPSTREAM) => {
                 fields.duplicate_in(&all, group).ok_or(error)?
             }
-            created => return Ok((created?, String::new())),
+            created => return Ok((created?, note().await?)),
         }
     };
     let (id, name) = (existing.id().to_string(), cell(existing.name()));
@@ -87,8 +97,20 @@ pub(super) async fn run(
     if registry.registry_upstreams.iter().all(|link| link.upstream_id != existing.id()) {
         lookup_order::add(api, &id, &registry.id().to_string(), false).await?;
     }
+    let note = note().await?;
     Ok((
         find(api, &id).await?,
-        format!("\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n"),
+        format!(
+            "\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n{note}"
+        ),
+    ))
+}
+
+async fn advice(api: &Api, HostConflict { host, upstream, .. }: &HostConflict<'_>) -> Result<String, ClientError> {
+    let name = identify::<FullUpstream>(api, &upstream.id().to_string()).await?.name;
+    Ok(format!(
+        "`{name}` gets the names that begin with {host}/. To pull them with an account, run `roadstead upstream update {} \
+         --username NAME --password-file FILE`",
+        shell_word(&name)
     ))
 }

@@ -115,8 +115,8 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
     };
     Why {
         cause,
+        advice: cause.map_or(without_cause, |cause| cause.advice(&summary)).to_owned(),
         summary,
-        advice: cause.map_or(without_cause, api::Cause::advice).to_owned(),
         is_certain,
         is_complete,
         stories: stories.into_iter().map(|story| shown(story, caller)).collect(),

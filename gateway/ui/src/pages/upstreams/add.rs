@@ -5,7 +5,8 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use roadstead_api::{
-    DUPLICATE_UPSTREAM, FullRegistry, GroupName, KNOWN_REGISTRIES, KnownRegistry, LinkFields, SharedLinkFields, v1, v4,
+    DUPLICATE_UPSTREAM, FullRegistry, GroupName, HostConflict, KNOWN_REGISTRIES, KnownRegistry, LinkFields,
+    SharedLinkFields, v1, v4,
 };
 
 use super::connection_test::TestResult;
@@ -88,11 +89,24 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     let fields = settings::fields(&visit.form, None)?;
     let registry_id = registry.common.id;
+    let all = visit.upstreams().await?;
+    let mut note = String::new();
+    if let Some(HostConflict { host, upstream, is_never_asked }) = fields.host_conflict(registry, &all) {
+        let name = &upstream.common.name;
+        note = format!(
+            " “{name}” gets the names that begin with {host}/. To pull them with an account, enter it on the page of “{name}”."
+        );
+        if is_never_asked {
+            return Err(PageError::field(
+                "url",
+                format!("this upstream would never be asked:{}", note.trim_end_matches('.')),
+            ));
+        }
+    }
     let duplicate = match visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await {
         Err(error) if error.message.contains(DUPLICATE_UPSTREAM) => error,
-        created => return Ok(format!("“{}” was added, and is asked last.", created?.common.name)),
+        created => return Ok(format!("“{}” was added, and is asked last.{note}", created?.common.name)),
     };
-    let all = visit.upstreams().await?;
     let existing = fields.duplicate_in(&all, registry.common.group_id).ok_or(duplicate)?;
     let (upstream_id, name) = (existing.common.id, &existing.common.name);
     if !fields.differences(existing).is_empty() {
@@ -102,7 +116,7 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
         let link = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };
         visit.api.call(v1::CREATE_LINK.fields(&link)).await?;
     }
-    Ok(format!("The group already has this upstream as “{name}”. The registry uses that one, with its cache."))
+    Ok(format!("The group already has this upstream as “{name}”. The registry uses that one, with its cache.{note}"))
 }
 
 async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {

@@ -2,15 +2,19 @@
 
 use super::mention::{Mention, Variables, assignment, expand};
 
+/// The builder sets these arguments, each with `BUILD` and with `TARGET` before it.
+const PLATFORM_ARGUMENTS: [&str; 4] = ["PLATFORM", "OS", "ARCH", "VARIANT"];
+
 pub(super) fn mentions(text: &str) -> Vec<Mention> {
     let directives = text.lines().map_while(|line| assignment(line.strip_prefix('#')?));
+    let escape = directives.clone().find(|(name, _)| name == "escape").map_or("\\".to_owned(), |(_, escape)| escape);
     let mut images: Vec<_> = directives.filter(|(name, _)| name == "syntax").map(|(_, frontend)| frontend).collect();
     let lines: Vec<_> = text
         .lines()
         .map(str::trim_end)
         .filter(|line| !line.trim_start().starts_with('#') && !line.is_empty())
         .collect();
-    let joined = lines.join("\n").replace("\\\n", "");
+    let joined = lines.join("\n").replace(&format!("{escape}\n"), "");
     let mut lines = joined.lines();
     let (mut arguments, mut stages) = (Variables::new(), Vec::new());
     while let Some(line) = lines.next() {
@@ -38,10 +42,39 @@ pub(super) fn mentions(text: &str) -> Vec<Mention> {
             stages.push(operands.get(2).unwrap_or(&"").to_lowercase());
         }
         // The lines of a here-document are no instructions.
-        let ends = operands.iter().filter_map(|word| Some(word.split_once("<<")?.1.trim_matches(['-', '"', '\''])));
-        for end in ends.filter(|end| end.starts_with(char::is_alphabetic)) {
-            lines.find(|line| line.trim() == end);
+        for end in delimiters(line) {
+            let mut after = lines.clone();
+            if after.any(|line| line.trim() == end) {
+                lines = after;
+            }
         }
     }
-    images.into_iter().map(Mention::Image).collect()
+    images.into_iter().map(mention).collect()
+}
+
+/// The delimiters of the here-documents that an instruction opens.
+fn delimiters(line: &str) -> impl Iterator<Item = &str> {
+    let open_quote = |open: Option<char>, char: char| match open {
+        None => Some(char).filter(|char| matches!(char, '"' | '\'')),
+        Some(quote) => open.filter(|_| char != quote),
+    };
+    line.match_indices("<<")
+        .filter(move |(at, _)| line[..*at].chars().fold(None, open_quote).is_none())
+        .map(|(at, _)| line[at + 2..].trim_start_matches(['-', '"', '\'']))
+        .filter_map(|rest| rest.split(|char: char| char.is_whitespace() || "<>|&;()\"'".contains(char)).next())
+        .filter(|end| end.starts_with(char::is_alphabetic))
+}
+
+fn mention(image: String) -> Mention {
+    let mut names = image.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
+    let is_of_platform = |name: &str| {
+        name.strip_prefix("BUILD")
+            .or(name.strip_prefix("TARGET"))
+            .is_some_and(|rest| PLATFORM_ARGUMENTS.contains(&rest))
+    };
+    if image.contains('$') && names.any(is_of_platform) {
+        Mention::Skipped(image, "it depends on the platform of the build")
+    } else {
+        Mention::Image(image)
+    }
 }

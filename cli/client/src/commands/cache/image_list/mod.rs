@@ -13,7 +13,7 @@ use roadstead_proto::image::reference::{ImageReference, without_command};
 use self::mention::Mention;
 
 /// Folders with the files of others, or with generated ones.
-const IGNORED_FOLDERS: [&str; 5] = [".git", ".terraform", "node_modules", "target", "vendor"];
+const IGNORED_FOLDERS: [&str; 4] = [".terraform", "node_modules", "target", "vendor"];
 /// Programs whose pull commands may be pasted without quotes.
 const CLIENTS: [&str; 9] = ["buildah", "crictl", "ctr", "docker", "nerdctl", "oras", "podman", "skopeo", "sudo"];
 
@@ -81,8 +81,14 @@ impl ImageList {
         };
         paths.sort();
         for path in paths {
-            if path.is_dir() && !path.is_symlink() && !IGNORED_FOLDERS.iter().any(|name| path.ends_with(name)) {
-                self.add_folder(&path);
+            if path.is_dir() && !path.ends_with(".git") {
+                if path.is_symlink() || IGNORED_FOLDERS.iter().any(|name| path.ends_with(name)) {
+                    self.skip(path.display().to_string(), "pass this folder itself to read it");
+                } else {
+                    self.add_folder(&path);
+                }
+            } else if path.is_file() && looks_like_list(&path) {
+                self.skip(path.display().to_string(), "pass this file itself if it is a list of images");
             } else if path.is_file() && (has_ending(&path, &["yaml", "yml", "json"]) || is_dockerfile(&path)) {
                 match std::fs::read_to_string(&path) {
                     Ok(text) if has_ending(&path, &["json"]) && !text.contains("\"apiVersion\"") => {}
@@ -154,6 +160,16 @@ impl ImageList {
 /// Whether an argument is a file or a pipe, not an image. An image name never ends like these files.
 fn is_file(path: &Path) -> bool {
     path.exists() && !path.is_dir() || has_ending(path, &["txt", "yaml", "yml", "json"])
+}
+
+/// Whether a text file is named after images, or has a line that begins with an image and its tag.
+fn looks_like_list(path: &Path) -> bool {
+    let has_tag = |word: &str| word.parse::<ImageReference>().is_ok_and(|image| image.reference.is_some());
+    let has_image = |text: String| text.lines().filter_map(|line| line.split_whitespace().next()).any(has_tag);
+    has_ending(path, &["txt"])
+        && !is_dockerfile(path)
+        && (path.file_name().is_some_and(|name| name.to_string_lossy().contains("image"))
+            || std::fs::read_to_string(path).is_ok_and(has_image))
 }
 
 fn has_ending(path: &Path, endings: &[&str]) -> bool {
@@ -235,6 +251,21 @@ mod tests {
             let list = list_of(text);
             assert_eq!(list.images, images, "{list:?}");
             assert_eq!((skipped(&list), list.unreadable.len()), (left_out.to_vec(), 0), "{list:?}");
+        }
+    }
+
+    #[test]
+    fn no_instruction_hides_the_later_stages_of_a_dockerfile() {
+        for (directive, instructions) in [
+            ("", "RUN cat <<EOF>/etc/x\nfrom os import path\nEOF"),
+            ("", "RUN cat <<-'END-1'\nfrom os import path\nEND-1"),
+            ("", "RUN echo \"cat <<EOF\" > x"),
+            ("", "RUN echo $((1<<SHIFT))"),
+            ("# escape=`\n", "WORKDIR C:\\app\\"),
+            ("# escape=`\n", "RUN echo `\n from here"),
+        ] {
+            let text = format!("{directive}FROM a/first\n{instructions}\nFROM a/second\nRUN <<EOF\nEOF\n");
+            assert_eq!(list_of(&text).images, ["a/first", "a/second"], "{text}");
         }
     }
 

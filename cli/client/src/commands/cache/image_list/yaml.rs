@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::image::reference::{ImageReference, without_command};
 
+use super::has_ending;
 use super::mention::{Mention, Variables, assignment, expand};
 use super::yaml_tree::Node;
 
@@ -21,6 +22,8 @@ enum Format {
 
 struct Search {
     format: Format,
+    /// Whether the file is of no known tool, so that `image` may mean something else.
+    is_unknown: bool,
     /// An alias is searched once for each key that it stands below.
     seen: HashSet<(*const Node, String)>,
     found: Vec<Mention>,
@@ -37,8 +40,15 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
         Some(services) if services.entries.iter().any(|(name, _)| !name.is_empty()) => Format::Compose,
         _ => Format::GitLab,
     };
-    let mut search =
-        Search { format, seen: HashSet::new(), found: Vec::new(), templates: Vec::new(), set_by_jobs: Vec::new() };
+    let is_unknown = format == Format::GitLab && !path.to_string_lossy().contains("gitlab-ci");
+    let mut search = Search {
+        format,
+        is_unknown,
+        seen: HashSet::new(),
+        found: Vec::new(),
+        templates: Vec::new(),
+        set_by_jobs: Vec::new(),
+    };
     if root.get("include").is_some() {
         search.skip(&format!("`include` of {}", path.display()), "pass the included files too");
     }
@@ -60,6 +70,11 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
     search.found
 }
 
+fn may_be_image(text: &str) -> bool {
+    without_command(text).parse::<ImageReference>().is_ok()
+        && !has_ending(Path::new(text), &["gif", "jpeg", "jpg", "png", "svg", "webp"])
+}
+
 impl Search {
     fn skip(&mut self, text: &str, reason: &'static str) {
         self.found.push(Mention::Skipped(text.to_owned(), reason));
@@ -71,6 +86,8 @@ impl Search {
         // A variable of compose stands for an image that is needed, so that it fails later.
         if self.format != Format::Compose && image.contains(['$', '{', '*', '?', '!', '|']) {
             self.skip(&image, "it is a parameter or a pattern, not an image");
+        } else if self.is_unknown && !image.is_empty() && !may_be_image(&image) {
+            self.skip(without_command(&image), "it is not the name of a container image");
         } else if !image.is_empty() {
             self.found.push(Mention::Image(image));
         }
