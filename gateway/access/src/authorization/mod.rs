@@ -245,7 +245,7 @@ mod tests {
             ..Registry::new(RegistryId(1), GroupId(1), "default".into(), Revision(1), Timestamp(0))
         };
         let view = RegistryView::new(registry, Arc::default(), vec![]);
-        Snapshot { registries: [(RegistryId(1), Arc::new(view))].into(), ..Snapshot::default() }
+        Snapshot { registries: [(RegistryId(1), Arc::new(view))].into_iter().collect(), ..Snapshot::default() }
     }
 
     fn token(group: u64, role: Role) -> Principal {

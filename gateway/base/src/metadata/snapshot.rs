@@ -20,6 +20,7 @@ use roadstead_proto::image::reference::ImageReference;
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
+use crate::memory::hasher::SeededHasher;
 use crate::oci::mirror_namespace::by_namespace;
 use crate::oci::pull_path::Prefixes;
 use crate::secrets::encryption::{Keyring, Purpose};
@@ -28,7 +29,8 @@ use crate::secrets::encryption::{Keyring, Purpose};
 #[derive(Debug, Default)]
 pub struct Snapshot {
     pub revision: Revision,
-    pub registries: HashMap<RegistryId, Arc<RegistryView>>,
+    /// Each pull reads it several times, so it has the fast hasher.
+    pub registries: HashMap<RegistryId, Arc<RegistryView>, SeededHasher>,
     pub prefixes: Prefixes,
     /// Tokens issued by Roadstead.
     pub tokens: TokenIndex,
