@@ -1039,6 +1039,8 @@ pub enum Series {
     Rules = 2,
     /// What clients were served, by repository, tag and account.
     Images = 3,
+    /// `refused_pulls` by repository, tag and account. Clients can invent these names, so they take no rows from served images.
+    RefusedImages = 4,
 }
 impl Series {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1051,6 +1053,7 @@ impl Series {
             Self::Accounts => "SERIES_ACCOUNTS",
             Self::Rules => "SERIES_RULES",
             Self::Images => "SERIES_IMAGES",
+            Self::RefusedImages => "SERIES_REFUSED_IMAGES",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1060,6 +1063,7 @@ impl Series {
             "SERIES_ACCOUNTS" => Some(Self::Accounts),
             "SERIES_RULES" => Some(Self::Rules),
             "SERIES_IMAGES" => Some(Self::Images),
+            "SERIES_REFUSED_IMAGES" => Some(Self::RefusedImages),
             _ => None,
         }
     }

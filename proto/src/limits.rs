@@ -72,8 +72,8 @@ pub const ENTRIES_SCAN_MAX: usize = 100_000;
 /// most half of them; a fleet of a hundred projects with a hundred images each stays below that. Further pulls are added to one row
 /// per registry.
 pub const IMAGE_ROWS_MAX: u64 = 20_000;
-/// Most rows of each other series for one day: pairs of a registry and an upstream, or their accounts, or their rules. One group gets
-/// at most half of them. Further counts lose their upstream, account or rule.
+/// Most rows of each other series for one day: pairs of a registry and an upstream, their accounts, their rules, or refused images.
+/// One group gets at most half of them. Further counts lose their upstream, account or rule.
 pub const SERIES_ROWS_MAX: u64 = 5000;
 /// How many days statistics are kept by day, so that yearly use is visible.
 pub const STATISTICS_KEPT_DAYS: u32 = 400;

@@ -88,7 +88,7 @@ impl ImageListing {
     }
 
     /// To be called after all objects were added.
-    pub(super) fn add_pulls(&mut self, AccountPulls { image, account, counts }: &AccountPulls) {
+    pub(super) fn add_pulls(&mut self, AccountPulls { image, account, counts, .. }: &AccountPulls) {
         self.rows_read += 1;
         let key = (image.repository.clone(), image.upstream);
         if let Some(listed) = self.images.get_mut(&key) {

@@ -129,12 +129,12 @@ impl HalfHourCounts {
 impl Series {
     /// Whether the series is stored by day, for [`limits::STATISTICS_KEPT_DAYS`].
     pub fn has_days(self) -> bool {
-        matches!(self, Self::Totals | Self::Images)
+        matches!(self, Self::Totals | Self::Images | Self::RefusedImages)
     }
 
     /// Whether the series is stored by half hour, for [`limits::HALF_HOURS_KEPT_DAYS`].
     pub fn has_half_hours(self) -> bool {
-        self != Self::Images
+        !matches!(self, Self::Images | Self::RefusedImages)
     }
 }
 

@@ -17,7 +17,8 @@ pub(crate) const LONG_ABOUT: &str = "\
 Show how many pulls use hardened images, and which teams and images are left.
 
 Pulls from an upstream count as hardened after `roadstead upstream update NAME --hardened true`. Another image could be replaced if
-that upstream has a repository of the same name with a tag of the same version, or if `--counterparts` names one.";
+that upstream has a repository of the same name with a tag of the same or a newer version, or if `--counterparts` names one.
+Refused requests for such an image count too, because a client with a mirror then gets it elsewhere.";
 
 const INCOMPLETE: &str = "A limit has cut the usage data, so the numbers are too low.\n";
 
@@ -62,7 +63,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> 
     let group_id = flags.group.as_deref().map(GroupName::from);
     let query = AdoptionQuery { weeks: Some(flags.weeks.into()), group_id, registry_id, format: None };
     let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
-    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+    let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
     Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))
 }
 
@@ -95,23 +96,27 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
         line
     });
     text.push_str(&table(&["TEAM", "PULLS", "HARDENED", "COULD BE", "% HARDENED BY WEEK"], teams, limit));
+    let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
+    let in_registry = |name, id| if has_registries { format!("{name} in {}", names.registry(id)) } else { name };
     let images = adoption.images.iter().map(|one| {
         let counterpart = &one.counterpart;
         let mut teams: Vec<String> = one.teams.iter().take(3).map(cell).collect();
         teams.extend((one.teams.len() > 3).then(|| format!("and {} more", one.teams.len() - 3)));
         vec![
-            of_group(image(&one.image, one.tag.as_deref()), one.group_id),
+            in_registry(image(&one.image, one.tag.as_deref()), one.registry_id),
             format!(
-                "{} at {}",
+                "{} at {}{}",
                 image(&counterpart.image, Some(&counterpart.tag)),
-                names.upstream(counterpart.upstream_id)
+                names.upstream(counterpart.upstream_id),
+                if counterpart.is_newer { " (newer)" } else { "" },
             ),
             grouped_digits(one.pulls),
+            grouped_digits(one.refused),
             time(&one.last_pulled_at),
             teams.join(", "),
         ]
     });
-    text + &table(&["IMAGE", "COUNTERPART", "PULLS", "LAST", "TEAMS"], images, limit)
+    text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS"], images, limit)
 }
 
 fn summary(adoption: &Adoption) -> String {
@@ -119,12 +124,12 @@ fn summary(adoption: &Adoption) -> String {
     let mut text = format!("{} of pulls use hardened images.", percent(hardened_pulls, pulls));
     if replaceable_pulls > 0 {
         let teams = adoption.teams.iter().filter(|team| team.total.replaceable_pulls > 0).count();
-        let (have, are) = if adoption.images.len() == 1 { ("has", "is") } else { ("have", "are") };
+        let (have, are) = if adoption.image_count() == 1 { ("has", "is") } else { ("have", "are") };
         let _ = write!(
             text,
             " Another {} could.\n{} {have} a hardened counterpart and {are} still pulled, by {teams} of {}.",
             percent(replaceable_pulls, pulls),
-            counted(adoption.images.len() as u64, "image"),
+            counted(adoption.image_count(), "image"),
             counted(adoption.teams.len() as u64, "team"),
         );
     }

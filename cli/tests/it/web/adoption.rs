@@ -24,6 +24,14 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
         async { while admin.open("/ui/adoption").await.headline() != "No pull uses a hardened image. 100 % could." {} };
     tokio::time::timeout(TIMEOUT, counted).await.expect("the pull is counted");
 
+    let html = admin.open("/ui/adoption?weeks=1").await.html;
+    assert!(html.contains("in the last 7 days") && html.contains("/ui/adoption/team?name=anonymous"), "{html}");
+    let team = admin.open("/ui/adoption/team?name=anonymous").await;
+    assert_eq!(team.headline(), "“anonymous” has 1 image to replace.");
+    for link in ["/ui/images/library/demo:1?registry=1", "/ui/images/demo:1-debian13?registry=1"] {
+        assert!(team.html.contains(link), "{}", team.html);
+    }
+
     let csv = admin.request(Method::GET, "/ui/adoption/csv").send().await.unwrap();
     assert_eq!(csv.headers()[CONTENT_DISPOSITION], "attachment; filename=\"adoption.csv\"");
     assert!(csv.text().await.unwrap().contains("library/demo,1,2,demo,1-debian13"));

@@ -1,11 +1,14 @@
 //! Chooses the tag of a hardened repository that replaces a pulled tag.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use roadstead_proto::image::name::Tag;
 
 /// Most tags of one version that are compared. Catalogues have some tens.
 const VARIANTS_MAX: usize = 200;
+/// Most newer versions in which a fitting variant is looked for.
+const VERSIONS_MAX: usize = 10;
 /// Variants that behave differently. They replace only a tag that has the same word.
 const SPECIAL_VARIANTS: [&str; 2] = ["dev", "fips"];
 /// The base of official images whose tag names none.
@@ -28,6 +31,30 @@ pub(super) fn closest_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl 
     let candidates =
         find(version).into_iter().chain(variants).filter(|tag| words(tag).all(is_wanted) && is_allowed(tag));
     candidates.max_by_key(|tag| similarity(pulled, tag))
+}
+
+/// The closest tag of the next newer version, preferably with as many numbers: `3.12` for `3.11`. `listed` must be sorted.
+pub(super) fn newer_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl Fn(&Tag) -> bool) -> Option<&'a Tag> {
+    let (pulled_version, variant) = split_version(pulled);
+    let own = version_numbers(pulled_version)?;
+    let mut versions: Vec<&str> = listed.iter().map(|tag| split_version(tag).0).collect();
+    versions.dedup();
+    let if_newer = |version: &'a str| {
+        let numbers = version_numbers(version)?;
+        (numbers[..] > *own.get(..numbers.len())?).then(|| (own.len() - numbers.len(), numbers, version))
+    };
+    let newer: BTreeSet<_> = versions.into_iter().filter_map(if_newer).collect();
+    let closest = |version: &str| closest_tag(&format!("{version}{variant}").parse().ok()?, listed, &is_allowed);
+    newer.into_iter().take(VERSIONS_MAX).find_map(|(.., version)| closest(version))
+}
+
+/// `3.13` and `-slim` for `3.13-slim`.
+fn split_version(tag: &Tag) -> (&str, &str) {
+    tag.as_str().split_at(tag.as_str().find('-').unwrap_or(tag.as_str().len()))
+}
+
+fn version_numbers(version: &str) -> Option<Vec<u64>> {
+    version.trim_start_matches('v').split('.').map(|digits| digits.parse().ok()).collect()
 }
 
 /// Compared field by field; the greater is the more similar.
@@ -106,6 +133,22 @@ mod tests {
             ("3.13", "", None),
         ] {
             assert_eq!(closest(pulled, listed, "").as_deref(), expected, "{pulled} in {listed}");
+        }
+    }
+
+    #[test]
+    fn an_old_version_is_replaced_by_the_next_newer_one() {
+        for (pulled, listed, expected) in [
+            ("3.9", "3 3.8 3.12 3.13 4", Some("3.12")),
+            ("3.11-alpine", "3.12-dev 3.13 3.13-alpine3.22", Some("3.13-alpine3.22")),
+            ("3.11.4", "3.11 3.11.9 3.13", Some("3.11.9")),
+            ("18.20", "22 24", Some("22")),
+            ("3.14", "3 3.13 latest", None),
+            ("latest", "3.13", None),
+        ] {
+            let mut listed: Vec<Tag> = listed.split_whitespace().map(|tag| tag.parse().unwrap()).collect();
+            listed.sort();
+            assert_eq!(newer_tag(&pulled.parse().unwrap(), &listed, |_| true).map(Tag::as_str), expected, "{pulled}");
         }
     }
 

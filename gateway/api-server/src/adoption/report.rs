@@ -9,16 +9,17 @@ use roadstead_api::{
 };
 use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::image::name::Tag;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
 
-use super::closest_tag::closest_tag;
+use super::closest_tag::{closest_tag, newer_tag};
 use super::counterparts::{Candidate, GroupUpstreams};
 use super::tag_lists::{TagList, TagLists};
-use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, team};
+use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, requests, team};
 
 /// How long a report waits for lists of tags, all weeks together.
 const LISTS_WAIT: Duration = Duration::from_secs(5);
@@ -49,7 +50,7 @@ pub struct AdoptionReport<'a> {
     weeks: Vec<AdoptionWeek>,
     teams: HashMap<GroupId, HashMap<String, Vec<AdoptionCounts>>>,
     team_count: usize,
-    replaceable: HashMap<(PulledImage, String), Counts>,
+    replaceable: HashMap<(PulledImage, RegistryId, String), Counts>,
     is_complete: bool,
 }
 
@@ -85,22 +86,38 @@ impl<'a> AdoptionReport<'a> {
 
     /// Adds a week. Weeks must be added from the newest to the oldest.
     pub async fn add(&mut self, week: WeekOfPulls) {
-        self.is_complete &= week.is_complete;
         self.look_up(&week.pulls).await;
-        let mut total = AdoptionCounts::default();
-        for AccountPulls { image, account, counts } in week.pulls {
+        let counts = AdoptionCounts::default();
+        self.weeks.push(AdoptionWeek { from: week.from.to_string(), to: week.to.to_string(), counts });
+        self.count(self.weeks.len() - 1, week);
+    }
+
+    /// Adds the refused requests of a week, after the pulls of all weeks. `position` is 0 for the newest week.
+    pub async fn add_refused(&mut self, position: usize, mut week: WeekOfPulls) {
+        // A rule may keep a private name from a public upstream. A request for its tags would show it to the hardened one.
+        week.pulls.retain(|one| {
+            one.image.repository.as_str().starts_with("library/") || self.lookups.contains_key(&one.image)
+        });
+        self.look_up(&week.pulls).await;
+        week.pulls.retain(|one| matches!(self.lookups.get(&one.image), Some(Lookup::Found(_))));
+        self.count(position, week);
+    }
+
+    fn count(&mut self, position: usize, week: WeekOfPulls) {
+        self.is_complete &= week.is_complete;
+        for AccountPulls { image, registry, account, counts } in week.pulls {
             let is_hardened =
                 self.upstreams.get(&image.upstream).is_some_and(|source| source.is_hardened_for(image.group));
             let is_replaceable = matches!(self.lookups.get(&image), Some(Lookup::Found(_)));
             let pulls = AdoptionCounts {
-                pulls: counts.pulls,
+                pulls: requests(counts),
                 hardened_pulls: if is_hardened { counts.pulls } else { 0 },
-                replaceable_pulls: if is_replaceable { counts.pulls } else { 0 },
+                replaceable_pulls: if is_replaceable { requests(counts) } else { 0 },
             };
-            total = sum(total, pulls);
-            self.add_to_team(image.group, team(&account), pulls);
+            self.weeks[position].counts = sum(self.weeks[position].counts, pulls);
+            self.add_to_team(image.group, team(&account), position, pulls);
             if is_replaceable {
-                let key = (image, account);
+                let key = (image, registry, account);
                 if self.replaceable.len() < PRINCIPALS_MAX || self.replaceable.contains_key(&key) {
                     self.replaceable.entry(key).or_default().add(counts);
                 } else {
@@ -108,7 +125,6 @@ impl<'a> AdoptionReport<'a> {
                 }
             }
         }
-        self.weeks.push(AdoptionWeek { from: week.from.to_string(), to: week.to.to_string(), counts: total });
     }
 
     /// Looks up each image once, so that all weeks agree on its counterpart.
@@ -140,7 +156,7 @@ impl<'a> AdoptionReport<'a> {
         }
     }
 
-    fn add_to_team(&mut self, group: GroupId, name: &str, pulls: AdoptionCounts) {
+    fn add_to_team(&mut self, group: GroupId, name: &str, week: usize, pulls: AdoptionCounts) {
         let teams = self.teams.entry(group).or_default();
         if self.team_count < TEAMS_MAX && !teams.contains_key(name) {
             teams.insert(name.to_owned(), Vec::new());
@@ -150,8 +166,7 @@ impl<'a> AdoptionReport<'a> {
             self.is_complete = false;
             return;
         };
-        let week = self.weeks.len();
-        weeks.resize(week + 1, AdoptionCounts::default());
+        weeks.resize(self.weeks.len(), AdoptionCounts::default());
         weeks[week] = sum(weeks[week], pulls);
     }
 
@@ -176,29 +191,33 @@ impl<'a> AdoptionReport<'a> {
     }
 }
 
+/// The same version at any candidate comes before a newer one.
 fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candidate]) -> Lookup {
     let mut lookup = Lookup::Absent;
-    for candidate in candidates {
-        let tag = candidate.tag.clone().or_else(|| match lists.get(candidate) {
-            Some(TagList::Listed(tags)) => {
-                closest_tag(image.tag.as_ref()?, &tags, |tag| candidate.allows(Some(tag))).cloned()
-            }
-            Some(TagList::Failed) => {
-                lookup = Lookup::Failed;
-                None
-            }
-            None => {
-                lookup = Lookup::Unchecked;
-                None
-            }
-        });
-        if let Some(tag) = tag {
-            let upstream_id = candidate.view.upstream.id.0;
-            return Lookup::Found(Counterpart {
-                upstream_id,
-                image: candidate.repository.to_string(),
-                tag: tag.to_string(),
+    for is_newer in [false, true] {
+        for candidate in candidates {
+            let is_allowed = |tag: &Tag| candidate.allows(Some(tag));
+            let tag = candidate.tag.clone().or_else(|| match lists.get(candidate) {
+                Some(TagList::Listed(tags)) if is_newer => newer_tag(image.tag.as_ref()?, &tags, is_allowed).cloned(),
+                Some(TagList::Listed(tags)) => closest_tag(image.tag.as_ref()?, &tags, is_allowed).cloned(),
+                Some(TagList::Failed) => {
+                    lookup = Lookup::Failed;
+                    None
+                }
+                None => {
+                    lookup = Lookup::Unchecked;
+                    None
+                }
             });
+            if let Some(tag) = tag {
+                let upstream_id = candidate.view.upstream.id.0;
+                let image = candidate.repository.to_string();
+                return Lookup::Found(Counterpart { upstream_id, image, tag: tag.to_string(), is_newer });
+            }
+        }
+        // A list that is missing may have the same version.
+        if !matches!(lookup, Lookup::Absent) {
+            break;
         }
     }
     lookup
@@ -230,32 +249,34 @@ fn teams(by_group: HashMap<GroupId, HashMap<String, Vec<AdoptionCounts>>>, week_
 }
 
 fn images(
-    replaceable: HashMap<(PulledImage, String), Counts>,
+    replaceable: HashMap<(PulledImage, RegistryId, String), Counts>,
     lookups: &HashMap<PulledImage, Lookup>,
 ) -> Vec<ReplaceableImage> {
-    let mut by_image = BTreeMap::<PulledImage, Vec<(String, Counts)>>::new();
-    for ((image, account), counts) in replaceable {
-        by_image.entry(image).or_default().push((account, counts));
+    let mut by_image = BTreeMap::<(PulledImage, RegistryId), Vec<(String, Counts)>>::new();
+    for ((image, registry, account), counts) in replaceable {
+        by_image.entry((image, registry)).or_default().push((account, counts));
     }
     let mut images = Vec::new();
-    for (image, mut accounts) in by_image {
+    for ((image, registry), mut accounts) in by_image {
         let Some(Lookup::Found(counterpart)) = lookups.get(&image) else { continue };
-        accounts.sort_by(|one, other| (other.1.pulls, &one.0).cmp(&(one.1.pulls, &other.0)));
+        accounts.sort_by(|one, other| (requests(other.1), &one.0).cmp(&(requests(one.1), &other.0)));
         let mut total = Counts::default();
         accounts.iter().for_each(|(_, counts)| total.add(*counts));
         let teams: BTreeSet<&str> = accounts.iter().map(|(account, _)| team(account)).collect();
         images.push(ReplaceableImage {
             group_id: image.group.0,
+            registry_id: registry.0,
             upstream_id: image.upstream.0,
             image: image.repository.to_string(),
             tag: image.tag.as_ref().map(ToString::to_string),
             counterpart: counterpart.clone(),
             pulls: total.pulls,
+            refused: total.refused_pulls,
             last_pulled_at: Timestamp(total.last_pulled_at).into(),
             teams: teams.into_iter().map(str::to_owned).collect(),
             principals: accounts.iter().map(|(account, counts)| principal_pulls(account, *counts)).collect(),
         });
     }
-    images.sort_by_key(|image| Reverse(image.pulls));
+    images.sort_by_key(|image| Reverse(image.pulls.saturating_add(image.refused)));
     images
 }

@@ -45,7 +45,7 @@ impl RuleTrialReport {
     pub fn add(&mut self, week: WeekOfPulls) {
         self.is_complete &= week.is_complete;
         // The rule would also refuse a client that has the image and only looks up its tag.
-        for AccountPulls { image, account, counts } in week.pulls.into_iter().chain(week.lookups) {
+        for AccountPulls { image, account, counts, .. } in week.pulls.into_iter().chain(week.lookups) {
             if image.upstream != self.upstream {
                 continue;
             }
@@ -95,7 +95,7 @@ impl RuleTrialReport {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_proto::configuration::registry::GroupId;
+    use roadstead_proto::configuration::registry::{GroupId, RegistryId};
     use roadstead_proto::configuration::upstream::UpstreamSettings;
     use roadstead_proto::day::Day;
     use roadstead_proto::epoch::Epoch;
@@ -117,6 +117,7 @@ mod tests {
                 repository: repository.parse().unwrap(),
                 tag: tag.parse().ok(),
             },
+            registry: RegistryId(1),
             account: "token:ci".to_owned(),
             counts: Counts { pulls, ..Counts::default() },
         });

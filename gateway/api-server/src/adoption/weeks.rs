@@ -1,7 +1,7 @@
 //! The weeks of a report, the pulls in each of them, and the team of an account.
 
 use roadstead_api::PrincipalPulls;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsRow};
@@ -19,10 +19,11 @@ pub struct PulledImage {
     pub tag: Option<Tag>,
 }
 
-/// The pulls of one image by one account.
+/// The pulls of one image by one account, through one registry.
 #[derive(Debug)]
 pub struct AccountPulls {
     pub image: PulledImage,
+    pub registry: RegistryId,
     pub account: String,
     pub counts: Counts,
 }
@@ -33,6 +34,7 @@ pub struct WeekOfPulls {
     pub from: Day,
     /// Inclusive.
     pub to: Day,
+    /// Served or refused, depending on the series that was read.
     pub pulls: Vec<AccountPulls>,
     /// The tags that an account has looked up without a pull, usually because its clients already had the image.
     pub lookups: Vec<AccountPulls>,
@@ -48,10 +50,10 @@ pub fn weeks(today: Day, days: u32) -> Vec<(Day, Day)> {
 }
 
 impl WeekOfPulls {
-    /// Takes the sums by group, upstream, image and account.
+    /// Takes the sums by group, registry, upstream, image and account.
     pub fn new(from: Day, to: Day, page: StatisticsPage) -> Self {
         let StatisticsPage { mut rows, has_next, is_cut } = page;
-        rows.retain(|row| row.counts().pulls > 0 || row.counts().tag_lookups > 0);
+        rows.retain(|row| requests(row.counts()) > 0 || row.counts().tag_lookups > 0);
         let is_complete = !has_next && !is_cut && rows.iter().all(|row| !row.repository.is_empty());
         let parse = |row: StatisticsRow| {
             let image = PulledImage {
@@ -60,11 +62,21 @@ impl WeekOfPulls {
                 repository: row.repository.parse().ok()?,
                 tag: row.tag.parse().ok(),
             };
-            Some(AccountPulls { image, counts: row.counts(), account: row.account })
+            Some(AccountPulls {
+                image,
+                registry: RegistryId(row.registry?),
+                counts: row.counts(),
+                account: row.account,
+            })
         };
-        let (pulls, lookups) = rows.into_iter().filter_map(parse).partition(|one| one.counts.pulls > 0);
+        let (pulls, lookups) = rows.into_iter().filter_map(parse).partition(|one| requests(one.counts) > 0);
         Self { from, to, pulls, lookups, is_complete }
     }
+}
+
+/// Pulls and refused requests.
+pub(super) fn requests(counts: Counts) -> u64 {
+    counts.pulls.saturating_add(counts.refused_pulls)
 }
 
 /// The first part of a job's project, or the namespace of a Kubernetes service account. Any other account is a team of its own.
@@ -82,6 +94,7 @@ pub(super) fn principal_pulls(account: &str, counts: Counts) -> PrincipalPulls {
         principal: account.to_owned(),
         team: team(account).to_owned(),
         pulls: counts.pulls,
+        refused: counts.refused_pulls,
         last_pulled_at: Timestamp(counts.last_pulled_at).into(),
     }
 }

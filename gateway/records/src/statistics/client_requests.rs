@@ -72,13 +72,15 @@ impl ClientRequestCounter {
         self.statistics.add(row(Series::Totals, totals));
         if let Some(rule) = labels.rule {
             self.statistics.add(StatisticsRow { rule: rule.to_owned(), ..row(Series::Rules, totals) });
-        } else if labels.upstream.is_some() {
+        }
+        if labels.upstream.is_some() {
+            let series = if labels.rule.is_some() { Series::RefusedImages } else { Series::Images };
             self.statistics.add(StatisticsRow {
                 start: labels.half_hour.day().start().0,
                 repository: labels.repository.to_string(),
                 tag: labels.tag.map(Tag::to_string).unwrap_or_default(),
                 account: account_label(labels.account.0, labels.account.1),
-                ..row(Series::Images, counts)
+                ..row(series, counts)
             });
         }
     }

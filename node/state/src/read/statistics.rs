@@ -9,8 +9,7 @@ use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{
-    Counts, HALF_HOURS_PER_DAY, HalfHour, HalfHourCounts, Resolution, Series, StatisticsPage, StatisticsQuery,
-    StatisticsRow,
+    Counts, HALF_HOURS_PER_DAY, HalfHour, HalfHourCounts, Resolution, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
@@ -26,7 +25,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     let owner = owner_prefix(rows, query)?;
     let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
     let end = offset.saturating_add(usize::try_from(query.limit.min(limits::STATISTICS_SUMS_MAX)).unwrap_or_default());
-    let scan_max = if query.series() == Series::Images { limits::IMAGE_SCAN_MAX } else { limits::SERIES_SCAN_MAX };
+    let scan_max = if query.series().has_half_hours() { limits::SERIES_SCAN_MAX } else { limits::IMAGE_SCAN_MAX };
     // Days outside this range have no rows.
     let today = Day::of(super::single::counters(rows)?.now);
     let last = sums.span.end().day().min(today.after(1));

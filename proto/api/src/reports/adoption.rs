@@ -1,3 +1,5 @@
+use std::collections::HashSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +31,7 @@ pub struct Adoption {
     pub weeks: Vec<AdoptionWeek>,
     /// The team with the largest share of replaceable pulls first.
     pub teams: Vec<TeamAdoption>,
-    /// The pulled images that have a counterpart, the most pulled first.
+    /// The requested images that have a counterpart, once for each registry, the most requested first.
     pub images: Vec<ReplaceableImage>,
     /// Images whose counterpart is still being looked up. They count as having none; ask again.
     pub unchecked_images: u64,
@@ -37,6 +39,13 @@ pub struct Adoption {
     pub failed_images: u64,
     /// False if a limit has cut the usage data or a list.
     pub is_complete: bool,
+}
+
+impl Adoption {
+    /// The number of images to replace. One that is pulled through several registries counts once.
+    pub fn image_count(&self) -> u64 {
+        self.images.iter().map(|one| (one.upstream_id, &one.image, &one.tag)).collect::<HashSet<_>>().len() as u64
+    }
 }
 
 /// An upstream that is marked as hardened.
@@ -53,11 +62,11 @@ pub struct HardenedUpstream {
 /// Pulls by the kind of their image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AdoptionCounts {
-    /// All pulls.
+    /// All pulls. A refused request for an image with a counterpart counts too: a client with a mirror then gets it elsewhere.
     pub pulls: u64,
     /// Pulls from hardened upstreams.
     pub hardened_pulls: u64,
-    /// Pulls of other images that have a counterpart.
+    /// Pulls of other images that have a counterpart, refused or not.
     pub replaceable_pulls: u64,
 }
 
@@ -92,7 +101,9 @@ pub struct TeamAdoption {
 pub struct ReplaceableImage {
     /// The group of the registries that it was pulled from.
     pub group_id: u64,
-    /// The upstream that it came from.
+    /// The registry that it was requested from.
+    pub registry_id: u64,
+    /// The upstream that it came from, or whose rule refused it.
     pub upstream_id: u64,
     /// The repository.
     pub image: String,
@@ -102,7 +113,9 @@ pub struct ReplaceableImage {
     pub counterpart: Counterpart,
     /// Its pulls.
     pub pulls: u64,
-    /// When it was last pulled.
+    /// The requests for it that a rule refused.
+    pub refused: u64,
+    /// When it was last requested.
     pub last_pulled_at: Time,
     /// The teams that pulled it, by name.
     pub teams: Vec<String>,
@@ -119,6 +132,8 @@ pub struct Counterpart {
     pub image: String,
     /// The tag.
     pub tag: String,
+    /// Whether it is a newer version, because the upstream lacks the requested one.
+    pub is_newer: bool,
 }
 
 /// The pulls of one image by one principal.
@@ -130,7 +145,9 @@ pub struct PrincipalPulls {
     pub team: String,
     /// Its pulls.
     pub pulls: u64,
-    /// When it last pulled the image.
+    /// Its requests that a rule refused.
+    pub refused: u64,
+    /// When it last requested the image.
     pub last_pulled_at: Time,
 }
 

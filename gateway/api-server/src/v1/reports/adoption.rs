@@ -63,12 +63,18 @@ async fn count(
     call.common.snapshots.wait_for(configuration.revision).await;
     let mut report =
         AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.common.snapshots.current(), group);
-    let mut weeks = read_weeks(&call, group, registry, days).await;
+    let mut weeks = read_weeks(&call, Series::Images, group, registry, days).await;
     let mut rows_read = 0;
     while let Some(week) = weeks.next().await {
         let week = week?;
         rows_read += week.pulls.len();
         report.add(week).await;
+    }
+    let mut refused = read_weeks(&call, Series::RefusedImages, group, registry, days).await.enumerate();
+    while let Some((position, week)) = refused.next().await {
+        let week = week?;
+        rows_read += week.pulls.len();
+        report.add_refused(position, week).await;
     }
     let adoption = report.finish();
     let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
@@ -92,7 +98,7 @@ async fn try_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiE
     let has_other_groups =
         configuration.links.iter().any(|link| link.upstream == upstream.id && is_of_other_group(link.registry));
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    let mut weeks = read_weeks(&call, group, None, days).await;
+    let mut weeks = read_weeks(&call, Series::Images, group, None, days).await;
     while let Some(week) = weeks.next().await {
         report.add(week?);
     }
@@ -107,6 +113,7 @@ fn within(name: &'static str, number: Option<u64>, default: u32, most: u32) -> R
 /// The pulls of the last days, the newest week first. One query per week stays within the limit on scanned rows.
 pub(super) async fn read_weeks(
     call: &ReportCall,
+    series: Series,
     group: Option<GroupId>,
     registry: Option<RegistryId>,
     days: u32,
@@ -118,11 +125,12 @@ pub(super) async fn read_weeks(
             group: group.map(|group| group.0),
             registry: registry.map(|registry| registry.0),
             by_group: true,
+            by_registry: true,
             by_upstream: true,
             by_image: true,
             by_account: true,
             most_pulled_first: true,
-            ..StatisticsQuery::total(Series::Images, from.start(), to.after(1).start())
+            ..StatisticsQuery::total(series, from.start(), to.after(1).start())
         };
         Ok(WeekOfPulls::new(from, to, statistics.read(&query).await?))
     };
@@ -132,7 +140,7 @@ pub(super) async fn read_weeks(
 
 fn csv(adoption: &Adoption) -> String {
     let mut text = "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,principal,pulls,\
-                    last_pulled_at\r\n"
+                    last_pulled_at,refused,registry_id,counterpart_is_newer\r\n"
         .to_owned();
     for image in &adoption.images {
         for one in &image.principals {
@@ -149,6 +157,9 @@ fn csv(adoption: &Adoption) -> String {
                 quoted(&one.principal),
                 one.pulls.to_string(),
                 one.last_pulled_at.to_string(),
+                one.refused.to_string(),
+                image.registry_id.to_string(),
+                image.counterpart.is_newer.to_string(),
             ];
             text.push_str(&fields.join(","));
             text.push_str("\r\n");

@@ -14,6 +14,7 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::records::statistics::Series;
 use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
@@ -214,7 +215,7 @@ async fn count_pulls(
     let mut report =
         AdoptionReport::new(&call.services.hardened_tags, configuration, &call.common.snapshots.current(), group)
             .without_waiting();
-    let mut weeks = read_weeks(call, group, None, IMAGE_USE_DAYS).await;
+    let mut weeks = read_weeks(call, Series::Images, group, None, IMAGE_USE_DAYS).await;
     while let Some(week) = weeks.next().await {
         let week = week?;
         listing.is_cut |= !week.is_complete;

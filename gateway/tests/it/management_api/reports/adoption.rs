@@ -113,7 +113,10 @@ async fn the_report_has_weeks_teams_and_images_to_replace() {
     ]);
     assert_eq!(report["teams"], teams);
     let [image] = &report["images"].as_array().unwrap()[..] else { panic!("{report}") };
-    assert_eq!(image["counterpart"], json!({ "upstream_id": 2, "image": "python", "tag": "3.13-debian13" }));
+    assert_eq!(
+        image["counterpart"],
+        json!({ "upstream_id": 2, "image": "python", "tag": "3.13-debian13", "is_newer": false })
+    );
     assert_eq!((&image["pulls"], &image["teams"]), (&json!(7), &json!(["data", "shop"])));
     assert_eq!(image["principals"][0]["principal"], "job:shop/checkout");
     assert_eq!(office.listed_repositories(), ["library/python", "library/ruby", "python", "ruby"], "each once");
@@ -131,6 +134,33 @@ async fn a_pull_is_in_the_report_without_waiting_for_the_periodic_write() {
     let office = with_hardened_upstream().await;
     assert_eq!(office.world.get(&manifest("python", "3.13")).await.status, 200);
     eventually("the pull is counted", async || office.adoption("").await["total"] == counts(1, 1, 0)).await;
+}
+
+#[tokio::test]
+async fn an_old_version_is_listed_with_a_newer_one() {
+    let office = with_hardened_upstream().await;
+    office.record_pulls(1, &[(0, 1, "library/python:3.11-slim", "token:ci", 2)]).await;
+    let report = office.adoption("").await;
+    assert_eq!((&report["total"], &report["images"][0]["registry_id"]), (&counts(2, 0, 2), &json!(1)));
+    let newer = json!({ "upstream_id": 2, "image": "python", "tag": "3.13-debian13", "is_newer": true });
+    assert_eq!(report["images"][0]["counterpart"], newer);
+}
+
+#[tokio::test]
+async fn a_refused_request_counts_against_its_team_and_reveals_no_private_name() {
+    let office = with_hardened_upstream().await;
+    let rules = ["python", "secret/**"].map(|image| json!({ "effect": "deny", "image": image }));
+    assert_eq!(office.maintainer().put("/api/v1/upstreams/1/rules", json!({ "rules": rules })).await.status, 200);
+    office.record_pulls(1, &[(8, 2, "python:3.13", "anonymous", 3)]).await;
+    for repository in ["secret/app", "library/python"] {
+        assert_eq!(office.world.get(&manifest(repository, "3.13")).await.status, 403);
+    }
+    eventually("the refusal is counted", async || office.adoption("").await["total"] == counts(4, 3, 1)).await;
+    let report = office.adoption("?weeks=2").await;
+    let [image] = &report["images"].as_array().unwrap()[..] else { panic!("{report}") };
+    assert_eq!((&image["image"], &image["pulls"], &image["refused"]), (&json!("library/python"), &json!(0), &json!(1)));
+    assert_eq!(report["teams"][0]["weeks"], json!([counts(3, 3, 0), counts(1, 0, 1)]));
+    assert_eq!(office.listed_repositories(), ["library/python", "python"]);
 }
 
 #[tokio::test]
@@ -152,7 +182,10 @@ async fn exceptions_come_first_and_private_names_are_not_sent() {
     office.record_pulls(1, &pulls).await;
     let report = office.adoption("").await;
     assert_eq!(report["total"], counts(7, 0, 1));
-    assert_eq!(report["images"][0]["counterpart"], json!({ "upstream_id": 2, "image": "golang", "tag": "1.25-dev" }));
+    assert_eq!(
+        report["images"][0]["counterpart"],
+        json!({ "upstream_id": 2, "image": "golang", "tag": "1.25-dev", "is_newer": false })
+    );
     assert_eq!(office.listed_repositories(), [""; 0]);
 }
 

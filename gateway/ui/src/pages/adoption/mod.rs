@@ -1,5 +1,6 @@
 //! How many pulls use hardened images, and which teams and images are left.
 
+mod team;
 mod trend;
 mod trial;
 
@@ -7,7 +8,8 @@ use askama::Template;
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{
-    Adoption, AdoptionCounts, AdoptionQuery, Counterpart, FullUpstream, Group, Request, TeamAdoption, UsageFormat, v1,
+    Adoption, AdoptionCounts, AdoptionQuery, Counterpart, FullRegistry, FullUpstream, Group, ReplaceableImage, Request,
+    TeamAdoption, UsageFormat, v1,
 };
 
 use self::trial::Trial;
@@ -18,18 +20,21 @@ use crate::format::{self, counted, percent};
 use crate::visit::Visit;
 
 const PATH: &str = "/ui/adoption";
-/// The headline and the tables describe the present, so they cover less time than the chart.
-const WEEKS: u64 = 4;
+const TEAM_PATH: &str = "/ui/adoption/team";
+/// What the headline and the tables can cover, in weeks.
+const PERIODS: [u64; 4] = [1, 4, 13, 26];
+const WEEKS_DEFAULT: u64 = 4;
 const TREND_WEEKS: u64 = 26;
 
 pub fn routes() -> Router {
-    Router::new().route(PATH, get(show)).route("/ui/adoption/csv", get(download))
+    Router::new().route(PATH, get(show)).route(TEAM_PATH, get(team::show)).route("/ui/adoption/csv", get(download))
 }
 
 #[derive(Template)]
 #[template(path = "adoption/page.html")]
 struct AdoptionPage<'a> {
     visit: &'a Visit,
+    weeks: u64,
     headline: String,
     detail: String,
     gaps: Vec<State>,
@@ -39,6 +44,8 @@ struct AdoptionPage<'a> {
     images: Excerpt,
     /// Empty unless the report covers several groups.
     groups: Vec<Group>,
+    /// Empty unless the images were pulled through several.
+    registries: Vec<FullRegistry>,
     /// The upstreams of the visitor's group, or all for an admin.
     upstreams: &'a [FullUpstream],
     trial: Trial<'a>,
@@ -48,12 +55,28 @@ fn report(weeks: u64, format: UsageFormat) -> Request<Adoption> {
     v1::SHOW_ADOPTION.fields(&AdoptionQuery { weeks: Some(weeks), format: Some(format), ..AdoptionQuery::default() })
 }
 
+fn chosen_weeks(visit: &Visit) -> u64 {
+    visit.query.parsed("weeks").filter(|weeks| PERIODS.contains(weeks)).unwrap_or(WEEKS_DEFAULT)
+}
+
+/// Follows "in the last".
+fn period(weeks: u64) -> String {
+    if weeks == 1 { "7 days".to_owned() } else { format!("{weeks} weeks") }
+}
+
+/// The label of each period, the address of this page for it, and whether it is the chosen one.
+fn periods(visit: &Visit) -> [(String, String, bool); 4] {
+    let link = |weeks| visit.query.clone().with("weeks", weeks).link(visit.uri.path());
+    PERIODS.map(|weeks| (period(weeks), link(weeks), weeks == chosen_weeks(visit)))
+}
+
 async fn download(visit: Visit) -> Result {
-    visit.download(report(WEEKS, UsageFormat::Csv), "adoption.csv").await
+    visit.download(report(chosen_weeks(&visit), UsageFormat::Csv), "adoption.csv").await
 }
 
 async fn show(visit: Visit) -> Result {
-    let adoption = visit.api.call(report(WEEKS, UsageFormat::Json)).await?;
+    let weeks = chosen_weeks(&visit);
+    let adoption = visit.api.call(report(weeks, UsageFormat::Json)).await?;
     let mut upstreams = visit.upstreams().await?;
     upstreams.retain(|upstream| visit.is_admin() || upstream.common.group_id == visit.caller.group_id);
     let trend = if has_shares(&adoption) {
@@ -63,10 +86,13 @@ async fn show(visit: Visit) -> Result {
     };
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let groups = if has_groups { visit.groups().await? } else { Vec::new() };
+    let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
+    let registries = if has_registries { visit.registries().await? } else { Vec::new() };
     let trial = Trial::run(&visit, &adoption, &upstreams).await?;
-    let (headline, detail) = headline(&adoption);
+    let (headline, detail) = headline(&adoption, weeks);
     let page = AdoptionPage {
         visit: &visit,
+        weeks,
         headline,
         detail,
         gaps: gaps(&adoption),
@@ -75,6 +101,7 @@ async fn show(visit: Visit) -> Result {
         teams: Excerpt::first(8, PATH, &visit.query, "teams", adoption.teams.len()),
         images: Excerpt::first(5, PATH, &visit.query, "images", adoption.images.len()),
         groups,
+        registries,
         upstreams: &upstreams,
         trial,
     };
@@ -86,9 +113,16 @@ impl AdoptionPage<'_> {
         self.groups.iter().find(|group| group.id == *id).map(|group| group.path.as_str())
     }
 
-    fn pulls_of(&self, team: &TeamAdoption) -> String {
-        let query = Fields::default().with("kind", "pull").with("principal", &team.name);
-        query.with("days", WEEKS * 7).link("/ui/audit")
+    fn registry(&self, id: &u64) -> Option<&str> {
+        self.registries.iter().find(|one| one.common.id == *id).map(|one| one.common.name.as_str())
+    }
+
+    fn page_of(&self, team: &TeamAdoption) -> String {
+        Fields::default()
+            .with("name", &team.name)
+            .with("group", team.group_id)
+            .with("weeks", self.weeks)
+            .link(TEAM_PATH)
     }
 
     fn own_hardened_upstream(&self) -> Option<&FullUpstream> {
@@ -114,7 +148,13 @@ fn tagged(image: &str, tag: Option<&String>) -> ImageName {
     ImageName::new(tag.map_or_else(|| image.to_owned(), |tag| format!("{image}:{tag}")))
 }
 
-fn headline(adoption: &Adoption) -> (String, String) {
+/// Links to the image in the registry that it was requested from.
+fn requested(image: &ReplaceableImage) -> ImageName {
+    tagged(&image.image, image.tag.as_ref()).linked(Some(image.registry_id))
+}
+
+fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
+    let period = period(weeks);
     let AdoptionCounts { pulls, hardened_pulls, replaceable_pulls } = adoption.total;
     if adoption.hardened_upstreams.is_empty() {
         let detail =
@@ -123,7 +163,7 @@ fn headline(adoption: &Adoption) -> (String, String) {
     }
     if pulls == 0 {
         let detail = "The shares appear with the first pull.";
-        return (format!("Nothing was pulled in the last {WEEKS} weeks."), detail.to_owned());
+        return (format!("Nothing was pulled in the last {period}."), detail.to_owned());
     }
     let could = percent(replaceable_pulls, pulls);
     let headline = match (hardened_pulls, replaceable_pulls) {
@@ -134,12 +174,12 @@ fn headline(adoption: &Adoption) -> (String, String) {
     };
     let teams = adoption.teams.iter().filter(|team| team.total.replaceable_pulls > 0).count() as u64;
     let by = format!(
-        "in the last {WEEKS} weeks, by {} of {}",
+        "in the last {period}, by {} of {}",
         format::count(teams),
         counted(adoption.teams.len() as u64, "team")
     );
-    let detail = match adoption.images.len() as u64 {
-        0 => format!("Of {} in the last {WEEKS} weeks.", counted(pulls, "pull")),
+    let detail = match adoption.image_count() {
+        0 => format!("Of {} in the last {period}.", counted(pulls, "pull")),
         1 => format!("1 image has a hardened counterpart and was still pulled {by}."),
         images => format!("{} have a hardened counterpart and were still pulled {by}.", counted(images, "image")),
     };
@@ -190,7 +230,7 @@ mod tests {
                 total: AdoptionCounts { pulls, hardened_pulls, replaceable_pulls },
                 ..Adoption::default()
             };
-            assert_eq!(headline(&adoption).0.replace('\u{a0}', " "), expected);
+            assert_eq!(headline(&adoption, 4).0.replace('\u{a0}', " "), expected);
         }
     }
 }

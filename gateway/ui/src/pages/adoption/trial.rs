@@ -33,7 +33,7 @@ struct TriedRule {
 }
 
 impl<'a> Trial<'a> {
-    /// Tries the rule of the query. Without one, the form proposes the most pulled image that has a counterpart.
+    /// Tries the rule of the query. Without one, the form proposes the most pulled image that has a counterpart and no refusals.
     pub async fn run(visit: &'a Visit, adoption: &Adoption, upstreams: &'a [FullUpstream]) -> Result<Self> {
         let query = &visit.query;
         let options = upstreams.iter().map(|upstream| (upstream.common.id, upstream.common.name.as_str())).collect();
@@ -41,7 +41,8 @@ impl<'a> Trial<'a> {
         let mut values = query.clone().with("days", days);
         let chosen = upstreams.iter().find(|upstream| Some(upstream.common.id) == query.parsed("upstream_id"));
         let Some(upstream) = chosen.filter(|_| query.has("deny")).map(|upstream| &upstream.common) else {
-            if let Some(image) = adoption.images.first().filter(|_| chosen.is_none() && !query.has("deny")) {
+            let allowed = adoption.images.iter().find(|image| image.refused == 0);
+            if let Some(image) = allowed.filter(|_| chosen.is_none() && !query.has("deny")) {
                 values = values.with("deny", &image.image).with("upstream_id", image.upstream_id);
             }
             return Ok(Self { visit, form: Form::new(values), upstreams: options, tried: None });

@@ -1,0 +1,116 @@
+//! What one team has to replace: a page to send to it.
+
+use askama::Template;
+use roadstead_api::{FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
+
+use super::{TEAM_PATH, chosen_weeks, gaps, period, periods, report, requested, tagged};
+use crate::components::{Excerpt, ImageName, State};
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::format::{self, counted, percent, timestamp};
+use crate::visit::Visit;
+
+/// Projects that a row names.
+const PROJECTS_MAX: usize = 5;
+
+#[derive(Template)]
+#[template(path = "adoption/team.html")]
+struct TeamPage<'a> {
+    visit: &'a Visit,
+    name: &'a str,
+    weeks: u64,
+    headline: String,
+    detail: String,
+    gaps: Vec<State>,
+    replacements: Vec<Replacement<'a>>,
+    rows: Excerpt,
+    registries: Vec<FullRegistry>,
+}
+
+/// An image to replace, with the requests of this team only.
+struct Replacement<'a> {
+    image: &'a ReplaceableImage,
+    projects: String,
+    pulls: u64,
+    refused: u64,
+    last: &'a Time,
+}
+
+impl<'a> Replacement<'a> {
+    fn of(image: &'a ReplaceableImage, team: &str) -> Option<Self> {
+        let own: Vec<&PrincipalPulls> = image.principals.iter().filter(|one| one.team == team).collect();
+        let last = own.iter().map(|one| &one.last_pulled_at).max_by_key(|at| timestamp(at))?;
+        let mut projects: Vec<String> =
+            own.iter().take(PROJECTS_MAX).map(|one| one.principal.trim_start_matches("job:").to_owned()).collect();
+        projects.extend((own.len() > PROJECTS_MAX).then(|| format!("and {} more", own.len() - PROJECTS_MAX)));
+        Some(Self {
+            image,
+            projects: projects.join(", "),
+            pulls: own.iter().map(|one| one.pulls).sum(),
+            refused: own.iter().map(|one| one.refused).sum(),
+            last,
+        })
+    }
+}
+
+pub async fn show(visit: Visit) -> Result {
+    let name = visit.query.text("name");
+    let group = visit.query.parsed("group").unwrap_or(visit.caller.group_id);
+    let weeks = chosen_weeks(&visit);
+    let adoption = visit.api.call(report(weeks, UsageFormat::Json)).await?;
+    let of_group = adoption.images.iter().filter(|image| image.group_id == group);
+    let mut replacements: Vec<_> = of_group.filter_map(|image| Replacement::of(image, name)).collect();
+    replacements.sort_by_key(|one| std::cmp::Reverse(one.pulls + one.refused));
+    let team = adoption.teams.iter().find(|team| team.group_id == group && team.name == name);
+    let headline = match (team, replacements.len() as u64) {
+        (None, _) => format!("No pull of this team was counted in the last {}.", period(weeks)),
+        (_, 0) => format!("“{name}” has no image to replace."),
+        (_, images) => format!("“{name}” has {} to replace.", counted(images, "image")),
+    };
+    let detail = team.map_or_else(
+        || "A new pull is counted within a minute.".to_owned(),
+        |team| {
+            let share = percent(team.total.hardened_pulls, team.total.pulls);
+            format!("{share} of its pulls in the last {} used hardened images.", period(weeks))
+        },
+    );
+    let page = TeamPage {
+        visit: &visit,
+        name,
+        weeks,
+        headline,
+        detail,
+        gaps: gaps(&adoption),
+        rows: Excerpt::first(Excerpt::ROWS, TEAM_PATH, &visit.query, "images", replacements.len()),
+        replacements,
+        registries: visit.registries().await?,
+    };
+    visit.page("Adoption", &page)
+}
+
+impl TeamPage<'_> {
+    fn audit_address(&self) -> String {
+        let query = Fields::default().with("kind", "pull").with("principal", self.name);
+        query.with("days", self.weeks * 7).link("/ui/audit")
+    }
+
+    /// A registry that has the upstream of the counterpart, preferably the one that the team uses.
+    fn registry_of_counterpart(&self, image: &ReplaceableImage) -> Option<&FullRegistry> {
+        let has_it = |registry: &&FullRegistry| {
+            registry.common.group_id == image.group_id
+                && registry.registry_upstreams.iter().any(|link| link.upstream_id == image.counterpart.upstream_id)
+        };
+        self.registries.iter().filter(has_it).min_by_key(|registry| registry.common.id != image.registry_id)
+    }
+
+    fn counterpart(&self, image: &ReplaceableImage) -> ImageName {
+        let name = tagged(&image.counterpart.image, Some(&image.counterpart.tag));
+        name.linked(self.registry_of_counterpart(image).map(|registry| registry.common.id))
+    }
+
+    /// The prefix of the counterpart, if the registry that the team uses does not have it.
+    fn other_prefix(&self, image: &ReplaceableImage) -> Option<&str> {
+        let other = self.registry_of_counterpart(image).filter(|registry| registry.common.id != image.registry_id)?;
+        Some(&other.pull_prefix)
+    }
+}
