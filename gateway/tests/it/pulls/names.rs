@@ -5,7 +5,7 @@ use std::time::Duration;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Fault};
 use roadstead_proto::cache::entry::TagKey;
-use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::query::Consistency;
 use serde_json::{Value, json};
@@ -135,6 +135,10 @@ async fn one_word_is_the_official_image_only_until_an_upstream_has_had_it() {
     let hardened = push(&office, HARDENED, "mysql");
     world.clock.advance(Duration::from_secs(60));
     assert_eq!(pull(&office, "all/mysql").await.digest(), hardened);
+    // An answer that is recorded after the clock has jumped would count as fresh.
+    let (repository, tag) = ("mysql".parse().unwrap(), "1".parse().unwrap());
+    let recorded = async || world.meta.tag_entry(UpstreamId(2), &repository, &tag, Consistency::Local).await.unwrap();
+    eventually("the tag is recorded", async || recorded().await.is_some()).await;
 
     office.admin().patch("/api/v1/upstreams/2", json!({ "on_not_found": "gone", "cache_validity_seconds": 1 })).await;
     world.upstreams[HARDENED].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
