@@ -4,7 +4,7 @@
 # Programs, each with its package if the name differs.
 declare -A tools=(
     [curl]='' [jq]='' [docker-registry]='' [skopeo]='' [podman]='' [buildah]='' [containerd]='' [runc]='' [haproxy]='' [nginx]=nginx-light [iptables]=''
-    [docker-compose]='' [chromium]='' [promtool]=prometheus [openssl]='' [wrk]=''
+    [docker-compose]='' [chromium]='' [promtool]=prometheus [openssl]='' [wrk]='' [faketime]=''
     [docker]=docker.io [dockerd]=docker.io [ip]=iproute2 [unshare]=util-linux [venv]=python3-venv [busybox]=busybox-static
     [lintian]='' [dpkg-shlibdeps]=dpkg-dev [systemd-analyze]=systemd [mkfs.ext4]=e2fsprogs [boto3]=python3-boto3
 )

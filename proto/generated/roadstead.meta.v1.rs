@@ -37,7 +37,7 @@ pub struct Group {
     #[prost(uint64, tag = "3")]
     pub created_at: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Registry {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -63,6 +63,8 @@ pub struct Registry {
     pub chosen_prefix: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "12")]
     pub official_images: bool,
+    #[prost(message, repeated, tag = "13")]
+    pub rules: ::prost::alloc::vec::Vec<Rule>,
 }
 /// A prefix that a registry has, or has had.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -148,6 +150,20 @@ pub struct Rule {
     pub instead: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "5")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "6")]
+    pub teams: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "7")]
+    pub from: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "8")]
+    pub until: ::core::option::Option<u64>,
+    /// empty: none
+    #[prost(bytes = "vec", tag = "9")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
+    /// seconds
+    #[prost(uint64, optional, tag = "10")]
+    pub delay: ::core::option::Option<u64>,
+    #[prost(bool, tag = "11")]
+    pub strict: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpstreamSettings {
@@ -419,7 +435,7 @@ pub struct ContentAccess {
     #[prost(uint64, tag = "7")]
     pub create_revision: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagEntry {
     #[prost(bytes = "vec", tag = "1")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
@@ -435,6 +451,16 @@ pub struct TagEntry {
     pub gone_since: ::core::option::Option<u64>,
     #[prost(uint64, tag = "7")]
     pub upstream_epoch: u64,
+    /// the current digest first
+    #[prost(message, repeated, tag = "8")]
+    pub history: ::prost::alloc::vec::Vec<SeenDigest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeenDigest {
+    #[prost(bytes = "vec", tag = "1")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    pub first_seen_at: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Route {
@@ -728,6 +754,11 @@ impl OnError {
 pub enum Effect {
     Deny = 0,
     Allow = 1,
+    Warn = 2,
+    Replace = 3,
+    Pin = 4,
+    Cooldown = 5,
+    Release = 6,
 }
 impl Effect {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -738,6 +769,11 @@ impl Effect {
         match self {
             Self::Deny => "EFFECT_DENY",
             Self::Allow => "EFFECT_ALLOW",
+            Self::Warn => "EFFECT_WARN",
+            Self::Replace => "EFFECT_REPLACE",
+            Self::Pin => "EFFECT_PIN",
+            Self::Cooldown => "EFFECT_COOLDOWN",
+            Self::Release => "EFFECT_RELEASE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -745,6 +781,11 @@ impl Effect {
         match value {
             "EFFECT_DENY" => Some(Self::Deny),
             "EFFECT_ALLOW" => Some(Self::Allow),
+            "EFFECT_WARN" => Some(Self::Warn),
+            "EFFECT_REPLACE" => Some(Self::Replace),
+            "EFFECT_PIN" => Some(Self::Pin),
+            "EFFECT_COOLDOWN" => Some(Self::Cooldown),
+            "EFFECT_RELEASE" => Some(Self::Release),
             _ => None,
         }
     }
@@ -1308,7 +1349,7 @@ pub mod create_registry {
     }
 }
 /// Absent fields stay unchanged.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateRegistry {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -1325,6 +1366,15 @@ pub struct UpdateRegistry {
     pub prefix: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "7")]
     pub official_images: ::core::option::Option<bool>,
+    #[prost(message, optional, tag = "8")]
+    pub rules: ::core::option::Option<RegistryRules>,
+    #[prost(message, optional, tag = "9")]
+    pub if_rules: ::core::option::Option<RegistryRules>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegistryRules {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<Rule>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleasePrefix {
@@ -1911,7 +1961,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -1953,6 +2003,8 @@ pub mod read_request {
         Preview(super::PreviewQuery),
         #[prost(message, tag = "18")]
         Stories(super::StoryQuery),
+        #[prost(message, tag = "19")]
+        DigestTags(super::DigestTagsQuery),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1999,7 +2051,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -2041,6 +2093,8 @@ pub mod query_response {
         Preview(super::Preview),
         #[prost(message, tag = "17")]
         Stories(super::FoundStories),
+        #[prost(message, tag = "18")]
+        DigestTags(super::DigestTags),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2103,6 +2157,31 @@ pub struct FetchedFromQuery {
     pub repository: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestTagsQuery {
+    #[prost(uint64, repeated, tag = "1")]
+    pub upstreams: ::prost::alloc::vec::Vec<u64>,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "3")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DigestTags {
+    #[prost(message, repeated, tag = "1")]
+    pub tags: ::prost::alloc::vec::Vec<DigestTag>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestTag {
+    #[prost(string, optional, tag = "1")]
+    pub tag: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub first_seen_at: u64,
+    #[prost(bool, tag = "4")]
+    pub is_first: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagEntryView {
     #[prost(message, optional, tag = "1")]
     pub entry: ::core::option::Option<TagEntry>,
@@ -2375,7 +2454,7 @@ pub mod watch_event {
         Change(super::Change),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagChanged {
     #[prost(message, optional, tag = "1")]
     pub entry: ::core::option::Option<EntryRef>,

@@ -34,6 +34,10 @@ pub const CONFIGURATION_MAX: u64 = RPC_MESSAGE_MAX as u64 / 4;
 pub const PATTERN_MAX: usize = 255;
 /// Most rules of an upstream (management contract). Each is evaluated on every pull.
 pub const RULES_MAX: usize = 50;
+/// Most rules of a registry. Each is evaluated on every pull.
+pub const REGISTRY_RULES_MAX: usize = 128;
+/// Longest cooldown. The history of a tag reaches back that far.
+pub const COOLDOWN_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Longest reason or replacement of a rule: enough for a host, a repository and a tag, or a line on a terminal.
 pub const RULE_NOTE_MAX: usize = 512;
 /// Longest URL of an identity provider, its keys or a GitLab instance.

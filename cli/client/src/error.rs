@@ -93,6 +93,8 @@ pub enum ClientError {
     NeverAsked(String),
     #[error("{0} answers only with an account; add --username and --password-file")]
     NeedsAccount(&'static str),
+    #[error("the registry has no rule {0}; see `roadstead rule list`")]
+    NoRule(usize),
     #[error("not cached: {0}; `roadstead cache list` shows what is")]
     NotCached(String),
     #[error("not cached at the upstreams of the token's group: {0}")]

@@ -18,7 +18,8 @@ use std::ffi::OsString;
 
 pub use commands::credential_helper;
 use commands::{
-    adoption, apply, cache, client_config, doctor, export, group, key, login, registry, token, upstream, usage, why,
+    adoption, apply, cache, client_config, doctor, export, group, key, login, registry, rule, tag, token, upstream,
+    usage, why,
 };
 pub use error::{ClientError, PlanError};
 use output::CommandOutput;
@@ -51,9 +52,12 @@ pub enum Command {
     /// Create, show, change, test, order and delete upstreams
     #[command(after_help = AFTER_HELP)]
     Upstream(Of<upstream::Command>),
-    /// Try a rule on past pulls
+    /// Add, list, remove and try rules, which warn of images, or replace, refuse or hold them
+    #[command(long_about = rule::LONG_ABOUT, after_help = AFTER_HELP)]
+    Rule(Of<rule::Command>),
+    /// Show the history of a tag, roll it back, or release a digest from its cooldown
     #[command(after_help = AFTER_HELP)]
-    Rule(Of<adoption::RuleCommand>),
+    Tag(Of<tag::Command>),
     /// Show how many pulls use hardened images, and which teams and images are left
     #[command(long_about = adoption::LONG_ABOUT, after_help = AFTER_HELP)]
     Adoption(Flat<adoption::Flags>),
@@ -127,7 +131,8 @@ enum Task {
     Group(group::Command),
     Registry(registry::Command),
     Upstream(upstream::Task),
-    Rule(adoption::RuleCommand),
+    Rule(rule::Command),
+    Tag(tag::Command),
     Adoption(adoption::Flags),
     Token(token::Command),
     Key(key::Command),
@@ -162,6 +167,7 @@ pub fn plan(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> Re
         Command::Registry(command) => (command.access, Task::Registry(registry::checked(command.command)?)),
         Command::Upstream(command) => (command.access, Task::Upstream(upstream::plan(command.command, &variable)?)),
         Command::Rule(command) => (command.access, Task::Rule(command.command)),
+        Command::Tag(command) => (command.access, Task::Tag(command.command)),
         Command::Adoption(command) => (command.access, Task::Adoption(command.flags)),
         Command::Token(command) => (command.access, Task::Token(command.command)),
         Command::Key(command) => (command.access, Task::Key(command.command)),
@@ -193,7 +199,8 @@ pub fn run(plan: Plan) -> Result<(), ClientError> {
             Task::Group(command) => say(group::run(&api, command).await?),
             Task::Registry(command) => say(registry::run(&api, command).await?),
             Task::Upstream(task) => upstream::run(&api, task, say).await?,
-            Task::Rule(command) => say(adoption::try_rule(&api, command).await?),
+            Task::Rule(command) => say(rule::run(&api, command).await?),
+            Task::Tag(command) => say(tag::run(&api, command).await?),
             Task::Adoption(flags) => say(adoption::run(&api, flags).await?),
             Task::Token(command) => say(token::run(&api, command).await?),
             Task::Key(command) => say(key::run(&api, command).await?),

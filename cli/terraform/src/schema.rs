@@ -26,6 +26,8 @@ pub(super) struct Attribute {
     pub(super) replaces: bool,
     /// For a computed one: the attributes whose change may change it.
     pub(super) follows: &'static [&'static str],
+    /// The part of a value of the server that Terraform manages, by the value in the state. Without one, it is the whole.
+    pub(super) managed: Option<fn(&Value, Value) -> Value>,
     description: &'static str,
     /// Without one, `field` validates the value.
     parser: Option<Parser>,
@@ -127,6 +129,7 @@ impl Attribute {
             is_sensitive: false,
             replaces: false,
             follows: &[],
+            managed: None,
             description,
             parser: None,
             field: None,
@@ -173,6 +176,10 @@ impl Attribute {
 
     pub(super) fn sensitive(self) -> Self {
         Self { is_sensitive: true, ..self }
+    }
+
+    pub(super) fn managing(self, managed: fn(&Value, Value) -> Value) -> Self {
+        Self { managed: Some(managed), ..self }
     }
 
     pub(super) fn replaces(self) -> Self {

@@ -95,7 +95,9 @@ impl State {
     pub(super) fn refreshed(self, schema: &Schema, actual: &Object) -> Self {
         let mut attributes = select(&schema.attributes, &self.attributes);
         for (attribute, value) in reported(schema, actual) {
-            if !attribute.is_same(field(&attributes, attribute.name), &value) {
+            let known = field(&attributes, attribute.name);
+            let value = attribute.managed.iter().fold(value, |value, managed| managed(known, value));
+            if !attribute.is_same(known, &value) {
                 attributes.insert(attribute.name.to_owned(), value);
             }
         }

@@ -148,7 +148,8 @@ impl Call {
         self.propose(command, false, rules).await
     }
 
-    async fn propose(
+    /// Both at once.
+    pub(super) async fn propose(
         &self,
         command: Command,
         open_shared_upstreams: bool,

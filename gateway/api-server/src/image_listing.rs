@@ -9,7 +9,8 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::time::Timestamp;
 
-use crate::adoption::weeks::{AccountPulls, team};
+use crate::adoption::weeks::AccountPulls;
+use roadstead_proto::records::statistics::team;
 
 /// Most images of one listing, and most manifests that it finds by digest.
 const IMAGES_MAX: usize = 100_000;

@@ -16,6 +16,7 @@ use roadstead_base::telemetry::expiry::Expiries;
 use roadstead_cache::cluster::leases::Session;
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::resolve::Resolver;
+use roadstead_cache::steering::Steering;
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_cache::upkeep::store_space::Scrubber;
 use roadstead_cache::warm_up::WarmUp;
@@ -114,6 +115,7 @@ pub struct DiagnosisServices {
     /// What this gateway knows about the object store.
     pub objects: Arc<StoredObjects>,
     pub resolver: Arc<Resolver>,
+    pub steering: Arc<Steering>,
     pub client: Arc<UpstreamClient>,
     pub failures: Arc<ClusterFailures>,
     pub session: Arc<Session>,

@@ -5,10 +5,12 @@
 
 pub mod cluster;
 pub mod fetch;
+pub mod held_images;
 pub mod listing;
 pub mod metadata_cache;
 pub mod resolve;
 pub mod shared_layers;
+pub mod steering;
 pub mod stored_objects;
 pub mod upkeep;
 pub mod warm_up;

@@ -87,6 +87,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             blobs: Arc::clone(&services.blobs),
             objects: Arc::clone(&objects),
             resolver: Arc::clone(&services.resolver),
+            steering: Arc::clone(&services.warm_up.steering),
             client: Arc::clone(&client),
             failures: Arc::clone(&services.failures),
             session,

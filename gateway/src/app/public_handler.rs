@@ -13,6 +13,7 @@ use roadstead_base::headers::loop_detection::{self, ClusterNames, LoopDetected};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::oci::pull_path::ApiBase;
 use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::shared_layers::SharedContent;
 
@@ -83,6 +84,9 @@ fn puller(services: &Services) -> Puller {
                 settings,
             )
         }),
+        steering: Arc::clone(&services.warm_up.steering),
+        metadata: Arc::clone(&fetch.metadata),
+        held: HeldImages::new(Arc::clone(&services.warm_up), Arc::clone(&clock)),
         shared: SharedContent::new(Arc::clone(&services.warm_up), clock),
         usage: Arc::clone(&services.usage),
         metrics: metrics.pulls,

@@ -23,6 +23,7 @@ use roadstead_cache::fetch::record::Recorder;
 use roadstead_cache::fetch::spool::SpoolSpace;
 use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_cache::resolve::Resolver;
+use roadstead_cache::steering::Steering;
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_cache::upkeep::store_space::Scrubber;
 use roadstead_cache::warm_up::WarmUp;
@@ -109,6 +110,8 @@ impl Services {
         ));
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
+            steering: Arc::new(Steering::new(Arc::clone(&resolver), Arc::clone(&meta), Arc::clone(&fetch.clock))),
+            clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
             blobs: Arc::clone(&blobs),
             metadata: Arc::clone(&fetch.metadata),

@@ -186,7 +186,14 @@ impl PullAuthorizer {
             Operation::Manifest(Reference::Tag(tag)) => Some(tag),
             _ => None,
         };
-        let target = PullTarget { registry, namespace, repository: pull.repository.clone(), tag };
+        let target = PullTarget {
+            registry,
+            namespace,
+            repository: pull.repository.clone(),
+            tag,
+            account: None,
+            now: self.clock.now(),
+        };
         let reason = match authorization::decide(snapshot, principal, target, self.anonymous_pull.applies(head)) {
             Err(PermitError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
             Err(PermitError::UnknownNamespace) if let Some(host) = pull.with_host.as_ref().and(namespace) => {
@@ -202,7 +209,7 @@ impl PullAuthorizer {
             }
             Err(PermitError::SignIn) => self.missing_credentials(),
             Err(PermitError::Rule(denial)) if covers(principal, pull) => {
-                return Err(PullError::Denied { name: name_of(pull), denial });
+                return Err(PullError::Denied { name: pull.name(), denial });
             }
             // Checked after the registry, because a token must not reveal that a registry of another group exists.
             Ok(permit) if covers(principal, pull) => return Ok(permit),
@@ -236,16 +243,5 @@ fn address_of(pull: &Pull) -> RepositoryAddress {
     RepositoryAddress {
         registry: pull.registry,
         repository: pull.with_host.as_ref().unwrap_or(&pull.repository).clone(),
-    }
-}
-
-/// The requested image, as the client names it.
-fn name_of(pull: &Pull) -> String {
-    let repository = &pull.repository;
-    match &pull.operation {
-        Operation::Manifest(Reference::Tag(tag)) => format!("{repository}:{tag}"),
-        Operation::Manifest(Reference::Digest(digest)) | Operation::Blob(digest) => format!("{repository}@{digest}"),
-        Operation::Referrers { subject, .. } => format!("{repository}@{subject}"),
-        Operation::Tags(_) => repository.to_string(),
     }
 }

@@ -154,7 +154,7 @@ impl PullError {
     pub(super) fn fetch_error(&self) -> Option<FetchError> {
         match self {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.clone()),
-            Self::Denied { .. } => Some(FetchError::NotFound),
+            Self::Denied { denial, .. } if denial.held_until.is_none() => Some(FetchError::NotFound),
             _ => None,
         }
     }

@@ -5,12 +5,16 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use http::{HeaderMap, Method};
-use roadstead_access::authorization::{self, ManifestPermit, Permit};
+use http::header::WARNING;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method};
+use roadstead_access::authorization::Permit;
 use roadstead_base::metrics::PullMetrics;
 use roadstead_cache::fetch::prefetch::{Prefetcher, trigger};
-use roadstead_cache::resolve::{Resolved, Resolver};
+use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::shared_layers::SharedContent;
+use roadstead_cache::steering::{ServeError, Served, Steering};
+use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::image::name::Reference;
 use roadstead_records::statistics::UsageLog;
 
@@ -22,7 +26,8 @@ use super::respond::{ResponseHead, not_modified, respond, unchanged};
 
 /// Responds to requests for manifests.
 pub(super) struct ManifestResponder<'a> {
-    pub(super) resolver: &'a Resolver,
+    pub(super) steering: &'a Steering,
+    pub(super) held: &'a HeldImages,
     pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
     pub(super) shared: &'a SharedContent,
     pub(super) usage: &'a UsageLog,
@@ -37,35 +42,44 @@ impl ManifestResponder<'_> {
         method: &Method,
         headers: &HeaderMap,
     ) -> Result<PullResponse, PullError> {
-        let resolved = self.resolver.manifest(permit, reference).await.map_err(|error| {
-            fetch_error(permit, RequestedContent::Manifest, image_name(permit, reference), hint(permit), error)
+        let other = permit.other_reference(reference);
+        let reference = other.as_ref().unwrap_or(reference);
+        let served = self.steering.manifest(permit, reference).await.map_err(|error| {
+            let name = image_name(permit, reference);
+            match error {
+                ServeError::Fetch(error) => fetch_error(permit, RequestedContent::Manifest, name, hint(permit), error),
+                ServeError::Held(denial) => PullError::Denied { name, denial },
+            }
         })?;
-        self.serve(permit, reference, resolved, method, headers)
+        self.render(permit, reference, served, method, headers)
     }
 
-    /// The response for a manifest that is already loaded.
-    pub(super) fn serve(
+    /// Responds without waiting. `None` unless the manifest is fresh and in memory.
+    pub(super) fn respond_from_memory(
         &self,
         permit: &Permit,
         reference: &Reference,
-        resolved: Resolved,
-        method: &Method,
-        headers: &HeaderMap,
-    ) -> Result<PullResponse, PullError> {
-        let permit = authorization::decide_on_manifest(permit, self.resolver.target(reference, &resolved))
-            .map_err(|denial| PullError::Denied { name: image_name(permit, reference), denial })?;
-        self.render(permit, resolved, method, headers)
+        head: &Parts,
+    ) -> Option<Result<PullResponse, PullError>> {
+        let other = permit.other_reference(reference);
+        let reference = other.as_ref().unwrap_or(reference);
+        let served = self.steering.in_memory(permit, reference)?;
+        Some(self.render(permit, reference, served, &head.method, &head.headers))
     }
 
     fn render(
         &self,
-        manifest_permit: ManifestPermit<'_>,
-        resolved: Resolved,
+        permit: &Permit,
+        reference: &Reference,
+        Served { resolved, is_selected, notice }: Served,
         method: &Method,
         headers: &HeaderMap,
     ) -> Result<PullResponse, PullError> {
-        let permit = manifest_permit.permit();
-        let entry = manifest_permit.into_entry();
+        if is_selected {
+            self.held.served(permit, reference, &resolved);
+        }
+        let repository = permit.repository().clone();
+        let entry = EntryRef { upstream: resolved.upstream, repository, reference: reference.clone() };
         let digest = entry.reference.digest().copied();
         let manifest = resolved.manifest;
         let head = ResponseHead {
@@ -77,7 +91,7 @@ impl ManifestResponder<'_> {
             immutable: digest.is_some(),
             age: resolved.age,
         };
-        let response: Response = if not_modified(headers, &head.content_headers) {
+        let mut response: Response = if not_modified(headers, &head.content_headers) {
             self.usage.record_revalidation(permit.group(), entry);
             unchanged(&head)
         } else if method == Method::HEAD {
@@ -107,8 +121,13 @@ impl ManifestResponder<'_> {
                 }
             }
         };
+        let warning = permit.notice(reference, notice.as_ref()).cloned();
+        if let Some(value) = warning.as_ref().and_then(|warning| HeaderValue::from_str(warning.header()).ok()) {
+            response.headers_mut().insert(WARNING, value);
+        }
         Ok(PullResponse {
             is_image: manifest.is_image,
+            warning,
             ..PullResponse::new(response, resolved.status, Some(resolved.upstream))
         })
     }

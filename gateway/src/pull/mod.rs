@@ -25,14 +25,14 @@ use axum::response::Response;
 use futures::future::maybe_done;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
-use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::name::Reference;
 use tracing::{Instrument as _, debug, info, info_span, warn};
 
 use self::blob::BlobResponder;
 pub(crate) use self::credentials_check::PullAuthorizer;
 use self::error::{PullError, render};
 use self::manifest::ManifestResponder;
-use self::request::{PullResponse, RequestHead};
+use self::request::{OtherImage, PullResponse, RequestHead};
 pub(crate) use self::requests_per_client::UnfinishedRequests;
 use self::requests_per_client::{address_key, client_key};
 use self::route::{Operation, Pull, PullRequest};
@@ -48,9 +48,12 @@ use roadstead_base::metrics::{PullMetrics, RegistryMetrics};
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::listing::Lister;
+use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::shared_layers::SharedContent;
+use roadstead_cache::steering::{Steering, replacements};
 use roadstead_records::audit::audited_requests::is_audited;
 use roadstead_records::audit::body::AuditedBody;
 use roadstead_records::audit::log::AuditLog;
@@ -69,6 +72,9 @@ pub struct Puller {
     pub(crate) refused_sign_ins: Arc<RefusedSignIns>,
     pub(crate) authorizer: PullAuthorizer,
     pub(crate) resolver: Arc<Resolver>,
+    pub(crate) steering: Arc<Steering>,
+    pub(crate) held: HeldImages,
+    pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) blobs: Arc<Blobs>,
     /// `None` if prefetching is off.
     pub(crate) prefetcher: Option<Arc<Prefetcher>>,
@@ -100,14 +106,14 @@ impl Puller {
             Ok(PullRequest::Ping(registry)) => self.authorizer.ping(registry, request).await.map(|()| ping_response()),
             Ok(PullRequest::Pull(mut pull)) => {
                 pull.locate(&self.authorizer.snapshots.current(), self.authorizer.mirror_registry);
-                let (mut principal, mut official) = (None, None);
+                let (mut principal, mut other) = (None, None);
                 let registry = pull.registry.or(self.authorizer.mirror_registry);
                 let mut running = PullStory::new(&self.stories, &pull, registry, request, started);
-                let result = self.pull(&pull, request, &mut principal, &mut official, &mut running).await;
+                let result = self.pull(&pull, request, &mut principal, &mut other, &mut running).await;
                 story = running.end(principal.as_ref(), result.as_ref().err());
-                pull.repository = official.unwrap_or(pull.repository);
                 audited_pull = principal
                     .and_then(|principal| self.audited_pull(pull, principal, request, started, result.is_ok()));
+                other.zip(audited_pull.as_mut()).into_iter().for_each(|(other, pull)| other.rename(pull));
                 result
             }
         };
@@ -168,6 +174,7 @@ impl Puller {
             registry,
             repository: pull.repository,
             reference,
+            requested: None,
             operation,
             method: request.head.method.clone(),
             client: request.client,
@@ -177,34 +184,29 @@ impl Puller {
 
     /// Wraps the body of a response, so that the audit log records when it ends.
     fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
-        let PullResponse { response, cache, upstream, is_image, cause, refusal, redirected_bytes } = response;
+        let PullResponse { response, cache, upstream, is_image, cause, refusal, warning, redirected_bytes } = response;
         let status = response.status().as_u16();
         let Some(pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
         let digest = response.headers().get(DOCKER_CONTENT_DIGEST).cloned();
         let outcome =
-            PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, redirected_bytes };
+            PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, warning, redirected_bytes };
         response
             .map(|body| Body::new(AuditedBody::new(body, Arc::clone(&self.audit), pull, outcome, respond::abort_cause)))
     }
 
-    /// Sets `principal_out` if the principal is known, also when the pull fails, and `official_out` if the name means an official image.
+    /// Sets `principal_out` if the principal is known, also when the pull fails, and `other_out` if the name stands for another image.
     async fn pull(
         &self,
         pull: &Pull,
         request: RequestHead<'_>,
         principal_out: &mut Option<Principal>,
-        official_out: &mut Option<RepositoryName>,
+        other_out: &mut Option<OtherImage>,
         story: &mut PullStory<'_>,
     ) -> Result<PullResponse, PullError> {
         let RequestHead { head, id, client, authorized } = request;
         let mut permit = self.authorizer.authorize(pull, request, principal_out).await?;
         authorized.set(matches!(principal_out, Some(Principal::Authenticated(_))));
-        if let Operation::Manifest(reference) = &pull.operation
-            && let Some(official) = self.resolver.official.in_memory(&permit, reference)
-        {
-            permit = official;
-        }
-        let result = match self.answer_from_memory(pull, &permit, head) {
+        let result = match self.answer_from_memory(pull, &mut permit, head) {
             Some(result) => {
                 story.answered_from_memory(&permit);
                 result
@@ -226,9 +228,10 @@ impl Puller {
                     // While the request waited, the client may have lost its access, or the registry this upstream.
                     let mut renewed = Box::pin(self.authorizer.authorize(pull, request, principal_out)).await?;
                     if renewed.repository() != permit.repository() {
-                        renewed = renewed
-                            .official(pull.operation.reference().as_ref().and_then(Reference::tag))
-                            .unwrap_or(renewed);
+                        let official = renewed.official(pull.operation.reference().as_ref().and_then(Reference::tag));
+                        let by_digest = pull.operation.digest().map(|_| renewed.replacements());
+                        let mut others = official.into_iter().chain(by_digest.unwrap_or_default());
+                        renewed = others.find(|other| other.repository() == permit.repository()).unwrap_or(renewed);
                     }
                     let is_same_name = renewed.repository() == permit.repository();
                     let keeps_all = permit.registry().upstreams.iter().all(|view| renewed.allows(view.upstream.id));
@@ -246,7 +249,7 @@ impl Puller {
             }
         };
         let is_missing = matches!(result, Err(PullError::Fetch { error: FetchError::NotFound, .. }));
-        *official_out = Some(permit.repository()).filter(|name| **name != pull.repository && !is_missing).cloned();
+        *other_out = OtherImage::of(pull, &permit, is_missing);
         let Some(namespace) = &pull.namespace else { return result };
         // Errors have the header too: they are the response for that namespace.
         let result = result.inspect_err(|error| story.fail(error));
@@ -288,21 +291,32 @@ impl Puller {
         response
     }
 
-    /// Responds from memory, without waiting. Only fresh manifests can be served in this way.
+    /// Responds from memory, without waiting. Only fresh manifests can be served in this way. Leaves the permit for what the name
+    /// means in `permit`.
     fn answer_from_memory(
         &self,
         pull: &Pull,
-        permit: &Permit,
+        permit: &mut Permit,
         head: &Parts,
     ) -> Option<Result<PullResponse, PullError>> {
         let Operation::Manifest(reference) = &pull.operation else { return None };
-        let resolved = self.resolver.in_memory(permit, reference)?;
-        Some(self.manifests().serve(permit, reference, resolved, &head.method, &head.headers))
+        let replacement =
+            pull.operation.digest().and_then(|digest| replacements::in_memory(&self.metadata, permit, &digest));
+        if let Some(replacement) = replacement {
+            let result = self.manifests().respond_from_memory(&replacement, reference, head)?;
+            *permit = replacement;
+            return Some(result);
+        }
+        if let Some(official) = self.resolver.official.in_memory(permit, reference) {
+            *permit = official;
+        }
+        self.manifests().respond_from_memory(permit, reference, head)
     }
 
     fn manifests(&self) -> ManifestResponder<'_> {
         ManifestResponder {
-            resolver: &self.resolver,
+            steering: &self.steering,
+            held: &self.held,
             prefetcher: self.prefetcher.as_ref(),
             shared: &self.shared,
             usage: &self.usage,
@@ -324,6 +338,31 @@ impl Puller {
 
     /// Executes a pull for the repository that its name means, and leaves the permit for that in `permit`.
     async fn execute_meaning(
+        &self,
+        pull: &Pull,
+        permit: &mut Permit,
+        principal: Option<&Principal>,
+        request: RequestHead<'_>,
+    ) -> Result<PullResponse, PullError> {
+        let by_digest = pull.operation.digest().map(|digest| (digest, permit.replacements()));
+        let Some((digest, others)) = by_digest.filter(|(_, others)| !others.is_empty()) else {
+            return self.execute_name(pull, permit, principal, request).await;
+        };
+        let attempt = |mut permit| {
+            Box::pin(async move {
+                let result = self.execute_name(pull, &mut permit, principal, request).await;
+                (permit, result)
+            })
+        };
+        let permits = (permit.clone(), others);
+        let result;
+        (*permit, result) =
+            Box::pin(replacements::in_order(&self.metadata, permits, &digest, attempt, PullError::fetch_error)).await;
+        result
+    }
+
+    /// The same for one name, which may be that of an official image.
+    async fn execute_name(
         &self,
         pull: &Pull,
         permit: &mut Permit,
@@ -352,6 +391,9 @@ impl Puller {
         request: RequestHead<'_>,
     ) -> Result<PullResponse, PullError> {
         let head = request.head;
+        if let Some(denial) = permit.denial().filter(|_| permit.registry().upstreams.is_empty()) {
+            return Err(PullError::Denied { name: pull.name(), denial: Arc::clone(denial) });
+        }
         match &pull.operation {
             Operation::Manifest(reference) => {
                 self.manifests().respond(permit, reference, &head.method, &head.headers).await

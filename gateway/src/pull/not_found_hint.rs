@@ -34,9 +34,13 @@ pub(super) fn fetch_error(
 }
 
 pub(super) fn image_name(permit: &Permit, reference: &Reference) -> String {
-    match reference {
+    let name = match reference {
         Reference::Tag(tag) => format!("{}:{tag}", permit.repository()),
         Reference::Digest(digest) => format!("{}@{digest}", permit.repository()),
+    };
+    match permit.replaced() {
+        Some(replaced) => format!("{name} (which a rule of the registry puts in place of {})", replaced.repository),
+        None => name,
     }
 }
 
@@ -62,7 +66,7 @@ pub(super) fn hint(permit: &Permit) -> Option<String> {
             "did you mean {name}? The registry address in the configuration of the client must not contain /v2"
         ));
     }
-    if (has_hub || may_have_hub) && repository.has_one_segment() {
+    if (has_hub || may_have_hub) && repository.has_one_segment() && permit.replaced().is_none() {
         return Some(format!(
             "the official images of Docker Hub are under library/: did you mean library/{repository}?"
         ));

@@ -7,10 +7,15 @@ use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use roadstead_access::authentication::credentials::{CredentialKind, Presented};
-use roadstead_access::authorization::RuleRefusal;
+use roadstead_access::authorization::{Permit, RuleRefusal};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::http_server::{Authorized, IncomingRequest};
 use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::rule::Notice;
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_records::audit::record::AuditedPull;
+
+use super::route::Pull;
 
 /// The parts of a request that handlers need: all but its body.
 #[derive(Debug, Clone, Copy)]
@@ -47,6 +52,8 @@ pub(super) struct PullResponse {
     /// Why the pull failed.
     pub(super) cause: Option<String>,
     pub(super) refusal: Option<Box<RuleRefusal>>,
+    /// The text of its `Warning` header.
+    pub(super) warning: Option<Notice>,
     /// The bytes that the client is sent to the object store for.
     pub(super) redirected_bytes: u64,
 }
@@ -64,7 +71,36 @@ impl PullResponse {
             is_image: false,
             cause: None,
             refusal: None,
+            warning: None,
             redirected_bytes: 0,
         }
+    }
+}
+
+/// The image that a request was answered with, if that is not the one that it names.
+pub(super) struct OtherImage {
+    repository: RepositoryName,
+    reference: Option<Reference>,
+    is_replacement: bool,
+}
+
+impl OtherImage {
+    /// A name of one word that no upstream has is recorded as it was written.
+    pub(super) fn of(pull: &Pull, permit: &Permit, is_missing: bool) -> Option<Self> {
+        let is_replacement = permit.replaced().is_some();
+        (is_replacement || (*permit.repository() != pull.repository && !is_missing)).then(|| Self {
+            repository: permit.repository().clone(),
+            reference: pull.operation.reference().and_then(|requested| permit.other_reference(&requested)),
+            is_replacement,
+        })
+    }
+
+    /// Changes the record of the request to one of this image.
+    pub(super) fn rename(self, pull: &mut AuditedPull) {
+        let separator = if pull.reference.tag().is_some() { ':' } else { '@' };
+        pull.requested =
+            self.is_replacement.then(|| format!("{}{separator}{}", pull.repository, pull.reference).into());
+        pull.repository = self.repository;
+        self.reference.into_iter().for_each(|reference| pull.reference = reference);
     }
 }

@@ -36,6 +36,19 @@ pub struct Pull {
 }
 
 impl Pull {
+    /// The requested image, as the client names it.
+    pub(super) fn name(&self) -> String {
+        let repository = &self.repository;
+        match &self.operation {
+            Operation::Manifest(Reference::Tag(tag)) => format!("{repository}:{tag}"),
+            Operation::Manifest(Reference::Digest(digest)) | Operation::Blob(digest) => {
+                format!("{repository}@{digest}")
+            }
+            Operation::Referrers { subject, .. } => format!("{repository}@{subject}"),
+            Operation::Tags(_) => repository.to_string(),
+        }
+    }
+
     /// Splits off the prefix of a registry and the host, if the name begins with these.
     pub(super) fn locate(&mut self, snapshot: &Snapshot, mirror_registry: Option<RegistryId>) {
         if self.registry.is_none()
@@ -86,6 +99,14 @@ impl Operation {
             Self::Manifest(Reference::Tag(tag)) => tag.subject(),
             Self::Referrers { subject, .. } => Some(*subject),
             _ => None,
+        }
+    }
+
+    /// The digest that it is about. `None` for the tag of an image, and for the list of tags.
+    pub(super) fn digest(&self) -> Option<Digest> {
+        match self {
+            Self::Manifest(Reference::Digest(digest)) | Self::Blob(digest) => Some(*digest),
+            _ => self.subject(),
         }
     }
 

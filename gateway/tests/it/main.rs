@@ -11,6 +11,7 @@ mod management_api;
 mod parallel_ranges;
 mod prefetch;
 mod pulls;
+mod steering;
 mod store;
 mod support;
 mod tags;

@@ -172,13 +172,8 @@ impl<'a> Images<'a> {
         for image in 0..self.images {
             let key = tag_of(self.registry, image);
             let tag = TagEntry {
-                digest: self.digest(image * ENTRIES_PER_IMAGE),
-                checked_at: Timestamp(1),
-                created_at: Timestamp(1),
-                updated_at: Timestamp(1),
                 upstream_etag: Some("\"0123456789abcdef\"".to_owned()),
-                gone_since: None,
-                upstream_epoch: self.upstream.epoch,
+                ..TagEntry::confirmed(None, self.digest(image * ENTRIES_PER_IMAGE), self.upstream.epoch, Timestamp(1))
             };
             put(Table::Tags, table::tag_key(id, &key.repository, &key.tag), tag.encode())?;
         }

@@ -17,6 +17,7 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
         Query::TagEntry { upstream, repository, tag } => {
             QueryResponse::TagEntry(read::tag_entry(rows, *upstream, repository, tag)?)
         }
+        Query::DigestTags(query) => QueryResponse::DigestTags(read::digest_tags(rows, query)?),
         Query::FetchedFrom { upstream, repository } => {
             let prefix = table::repository_prefix(*upstream, repository);
             let has_any = |table| Ok::<_, RowsError>(!rows.scan(table, &prefix, None, 1)?.is_empty());

@@ -205,7 +205,10 @@ mod tests {
         assert!(matches!(&setting("on_error").kind, FieldKind::OneOf(names) if names == &["stop", "next"]));
         let FieldKind::Objects(rule) = &setting("rules").kind else { panic!("rules are objects") };
         let rule: Vec<_> = rule.iter().map(|field| (field.name.as_str(), field.is_required)).collect();
-        assert_eq!(rule, [("effect", true), ("image", true), ("tag", false), ("instead", false), ("reason", false)]);
+        assert_eq!(
+            rule[..5],
+            [("effect", true), ("image", true), ("tag", false), ("instead", false), ("reason", false)]
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::tag_history::{SeenDigest, TagHistory};
 use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::Digest;
@@ -140,6 +141,8 @@ pub struct TagEntry {
     pub gone_since: Option<Timestamp>,
     /// The upstream's epoch when it was recorded; invalidated under any other.
     pub upstream_epoch: Epoch,
+    /// The digests that it has named, beginning with `digest`. They outlast an epoch, so that a purge ends no cooldown.
+    pub history: TagHistory,
 }
 
 /// Whether a cached tag may be served.
@@ -156,9 +159,12 @@ pub enum Freshness {
 impl TagEntry {
     /// The entry after an upstream has named `digest` for the tag at `now`. `before` is the entry until then.
     pub fn confirmed(before: Option<&Self>, digest: Digest, upstream_epoch: Epoch, now: Timestamp) -> Self {
+        let seen = SeenDigest { digest, first_seen_at: now };
+        let history = before.map_or_else(|| [seen].into_iter().collect(), |before| before.history.with(seen));
         let before = before.filter(|before| before.upstream_epoch == upstream_epoch);
         Self {
             digest,
+            history,
             checked_at: now,
             created_at: before.map_or(now, |before| before.created_at),
             updated_at: before.filter(|before| before.digest == digest).map_or(now, |before| before.updated_at),
@@ -172,6 +178,7 @@ impl TagEntry {
     pub fn missing(upstream_epoch: Epoch) -> Self {
         Self {
             gone_since: Some(Timestamp(0)),
+            history: TagHistory::default(),
             ..Self::confirmed(None, Digest::sha256(b""), upstream_epoch, Timestamp(0))
         }
     }
@@ -303,6 +310,7 @@ mod tests {
             upstream_etag: None,
             gone_since: None,
             upstream_epoch: Epoch(0),
+            history: TagHistory::default(),
         };
         let at = |ms, validity, stale| {
             entry.freshness(Timestamp(ms), Duration::from_millis(validity), Duration::from_millis(stale))

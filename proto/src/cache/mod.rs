@@ -4,3 +4,4 @@ pub mod cleanup_preview;
 pub mod entry;
 pub mod lease;
 pub mod object;
+pub mod tag_history;

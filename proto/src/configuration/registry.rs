@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::prefix::{BY_NUMBER, Prefix};
+use super::rule::RegistryRules;
 use crate::epoch::Revision;
 use crate::limits;
 pub use crate::pb::meta::v1::WarmUp;
@@ -185,7 +186,8 @@ pub struct Registry {
     pub anonymous_pull: bool,
     /// Images that are downloaded regularly, before a client pulls them.
     pub warm_up: Option<WarmUp>,
-    /// The revision at which its links, their order or the rules last changed. Routes stored earlier are invalidated.
+    pub rules: RegistryRules,
+    /// The revision at which its links, their order or the rules of its upstreams last changed. Routes stored earlier are invalidated.
     pub routing: Revision,
     /// When it was created.
     pub created_at: Timestamp,
@@ -206,6 +208,7 @@ impl Registry {
             official_images: false,
             anonymous_pull: false,
             warm_up: None,
+            rules: RegistryRules::default(),
             routing,
             created_at: now,
             updated_at: now,

@@ -13,6 +13,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
+use crate::configuration::rule::RegistryRules;
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{CredentialId, UpstreamSettings};
@@ -304,6 +305,9 @@ pub struct UpdateRegistry {
     pub official_images: Option<bool>,
     /// The images that are downloaded regularly; `Some(None)` clears them.
     pub warm_up: Option<Option<WarmUp>>,
+    pub rules: Option<RegistryRules>,
+    /// Refuses the change unless these are its rules.
+    pub if_rules: Option<RegistryRules>,
 }
 
 impl UpdateRegistry {
@@ -317,6 +321,8 @@ impl UpdateRegistry {
             prefix: None,
             official_images: None,
             warm_up: None,
+            rules: None,
+            if_rules: None,
         }
     }
 }

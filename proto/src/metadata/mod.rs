@@ -28,6 +28,7 @@ use crate::cache::cleanup_preview::{Preview, PreviewQuery};
 use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, TagEntry, TagKey, Usage};
 use crate::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
+use crate::cache::tag_history::{DigestTags, DigestTagsQuery};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::epoch::{FencingToken, Revision};
@@ -93,6 +94,11 @@ pub trait MetaStore: Send + Sync + 'static {
             self.read(Query::TagEntry { upstream, repository: repository.clone(), tag: tag.clone() }, consistency)
                 .await?
         )
+    }
+
+    /// The tags that have pointed to a manifest, or to an index that names it. It reads all tags of the repository.
+    async fn digest_tags(&self, query: &DigestTagsQuery, consistency: Consistency) -> Result<DigestTags, MetaError> {
+        expect!(QueryResponse::DigestTags, self.read(Query::DigestTags(query.clone()), consistency).await?)
     }
 
     /// Whether an upstream ever delivered anything of a repository, under any address and credentials.

@@ -6,6 +6,7 @@ use crate::cache::entry::{
     BlobLocation, CachedEntry, ContentAccess, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage,
 };
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
+use crate::cache::tag_history::{DigestTags, DigestTagsQuery};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::configuration::token::Token;
@@ -36,6 +37,7 @@ pub enum Query {
         repository: RepositoryName,
         tag: Tag,
     },
+    DigestTags(DigestTagsQuery),
     /// Whether an upstream ever delivered anything of a repository.
     FetchedFrom {
         upstream: UpstreamId,
@@ -82,6 +84,7 @@ pub enum QueryResponse {
     Tag(TagView),
     /// As last recorded. An entry of an earlier epoch only shows that the upstream delivered the tag once.
     TagEntry(Option<TagEntry>),
+    DigestTags(DigestTags),
     FetchedFrom(bool),
     IsSignedOut(bool),
     Content(ContentView),

@@ -1,6 +1,7 @@
 //! Configuration commands: domain ↔ protobuf.
 
 use super::codec::{DecodeError, Record};
+use super::field_types::WireField;
 use super::fields::{count, optional, required};
 use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{GroupId, GroupRef, RegistryId};
@@ -62,6 +63,8 @@ pub(super) fn update_registry_to(update: &UpdateRegistry) -> pb::UpdateRegistry 
         prefix: update.prefix.as_ref().map(|new| new.as_ref().map(Prefix::to_string).unwrap_or_default()),
         official_images: update.official_images,
         warm_up: new_warm_up,
+        rules: update.rules.as_ref().map(|rules| pb::RegistryRules { rules: rules.to_wire() }),
+        if_rules: update.if_rules.as_ref().map(|rules| pb::RegistryRules { rules: rules.to_wire() }),
     }
 }
 
@@ -80,5 +83,7 @@ pub(super) fn update_registry_from(m: pb::UpdateRegistry) -> Result<UpdateRegist
             .map_err(|_| DecodeError::field(NAME, "prefix"))?,
         official_images: m.official_images,
         warm_up: m.warm_up.map(|new| optional(new.warm_up)).transpose()?,
+        rules: m.rules.map(|list| WireField::from_wire(list.rules, NAME, "rules")).transpose()?,
+        if_rules: m.if_rules.map(|list| WireField::from_wire(list.rules, NAME, "if_rules")).transpose()?,
     })
 }

@@ -9,6 +9,7 @@ use super::object;
 use crate::cache::entry::{ContentKind, EntryRef, ObjectKey};
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage};
+use crate::cache::tag_history::TagHistory;
 use crate::configuration::cleanup_policy::CleanupSettings;
 use crate::configuration::identity_provider::{ClaimRuleSettings, ProviderSettings};
 use crate::configuration::prefix::Prefix;
@@ -16,6 +17,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId,
 };
+use crate::configuration::rule::{ImagePattern, Note, TagPattern, TeamPattern};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, Token, TokenHash};
 use crate::configuration::upstream::{CredentialId, UpstreamSettings};
@@ -23,7 +25,7 @@ use crate::day::Day;
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::image::media_type::MediaType;
-use crate::image::name::{Reference, RepositoryName};
+use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::pb::meta::v1 as pb;
 use crate::records::story::Cause;
 use crate::records::story::search_terms::SearchTerms;
@@ -69,8 +71,9 @@ wire_fields! {
     GatewayId => String: |id| id.0.clone(), |text| Some(Self(text));
     Cause => String: |cause| cause.name().to_owned(), |name| Some(Self::from_name(&name));
     SearchTerms => String: ToString::to_string, |text| Some(Self::of(&text));
-    IpAddr, Prefix, ProtectedImages, Reference => String: ToString::to_string, |text| text.parse().ok();
-    DisplayName, GroupPath, MediaType, RegionId, RepositoryName => String: |text| text.as_str().to_owned(), |text| text.parse().ok();
+    IpAddr, Note, Prefix, ProtectedImages, Reference => String: ToString::to_string, |text| text.parse().ok();
+    DisplayName, GroupPath, ImagePattern, MediaType, RegionId, RepositoryName, Tag, TagPattern, TeamPattern
+        => String: |text| text.as_str().to_owned(), |text| text.parse().ok();
 
     Digest => Vec<u8>: |digest| digest.hash().to_vec(), |hash| fields::digest(&hash, "").ok();
     CredentialId, TokenHash => Vec<u8>: |hash| hash.0.to_vec(), |bytes| bytes.try_into().ok().map(Self);
@@ -80,6 +83,8 @@ wire_fields! {
     EntryRef => Option<pb::EntryRef>: |entry| Some(fields::entry_to(entry)), |entry| fields::entry_from(entry).ok();
     LeaseKey => Option<pb::LeaseKey>: |key| Some(fields::key_to(key)), |key| fields::key_from(key).ok();
     (Revision, ObjectKey) => pb::RetiredRef: object::retired_ref_to, |m| object::retired_ref_from(&m).ok();
+    TagHistory => Vec<pb::SeenDigest>: |history| history.iter().map(Record::to_message).collect(),
+        |history| history.into_iter().map(|seen| Record::from_message(seen).ok()).collect();
 }
 
 /// Implements [`WireField`] for optional values whose absence is an empty text or no bytes.

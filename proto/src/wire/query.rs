@@ -46,6 +46,7 @@ impl Record for ReadRequest {
             Query::IsSignedOut { owner, ends_at } => {
                 Pb::IsSignedOut(pb::SignOut { owner: owner.clone(), ends_at: ends_at.0 })
             }
+            Query::DigestTags(query) => Pb::DigestTags(query.to_message()),
             Query::Content(query) => Pb::Content(query.to_message()),
             Query::Usage(entry) => Pb::Usage(entry_to(entry)),
             Query::Entries(query) => Pb::Entries(query.to_message()),
@@ -81,6 +82,7 @@ impl Record for ReadRequest {
                 repository: repository(&m.repository, "FetchedFromQuery")?,
             },
             Pb::IsSignedOut(m) => Query::IsSignedOut { owner: m.owner, ends_at: Timestamp(m.ends_at) },
+            Pb::DigestTags(m) => Query::DigestTags(Record::from_message(m)?),
             Pb::Content(m) => Query::Content(ContentQuery::from_message(m)?),
             Pb::Usage(m) => Query::Usage(entry_from(Some(m))?),
             Pb::Entries(m) => Query::Entries(EntryQuery::from_message(m)?),
@@ -114,6 +116,7 @@ impl Record for QueryResponse {
             Self::Configuration(configuration) => Pb::Configuration(configuration.to_message()),
             Self::Tag(view) => Pb::Tag(view.to_message()),
             Self::TagEntry(entry) => Pb::TagEntry(pb::TagEntryView { entry: entry.as_ref().map(Record::to_message) }),
+            Self::DigestTags(tags) => Pb::DigestTags(tags.to_message()),
             Self::FetchedFrom(fetched_from) => Pb::FetchedFrom(*fetched_from),
             Self::IsSignedOut(is_signed_out) => Pb::IsSignedOut(*is_signed_out),
             Self::Content(view) => Pb::Content(view.to_message()),
@@ -141,6 +144,7 @@ impl Record for QueryResponse {
             Pb::Tag(m) => Self::Tag(TagView::from_message(m)?),
             Pb::TagEntry(m) => Self::TagEntry(optional(m.entry)?),
             Pb::IsSignedOut(is_signed_out) => Self::IsSignedOut(is_signed_out),
+            Pb::DigestTags(m) => Self::DigestTags(Record::from_message(m)?),
             Pb::FetchedFrom(fetched_from) => Self::FetchedFrom(fetched_from),
             Pb::Content(m) => Self::Content(ContentView::from_message(m)?),
             Pb::Usage(m) => Self::Usage(optional(m.usage)?),

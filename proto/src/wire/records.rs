@@ -7,11 +7,13 @@ use crate::cache::entry::{ContentAccess, Descriptor, TagEntry, Touch, Usage};
 use crate::cache::object::{
     EvictObjects, ObjectsPage, ObjectsQuery, RetiredObject, StorageQuery, StorageView, StoreUsage, StoredObject,
 };
+use crate::cache::tag_history::{DigestTag, DigestTags, DigestTagsQuery, SeenDigest};
 use crate::configuration::Configuration;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::identity_provider::{ClaimRule, IdentityProvider};
 use crate::configuration::prefix::PrefixClaim;
 use crate::configuration::registry::{Group, Link, Registry};
+use crate::configuration::rule::Rule;
 use crate::configuration::token::{SigningKey, Token, TokenUse};
 use crate::metadata::command::{CreateToken, EndCleanup};
 use crate::metadata::outcome::CleanupProgress;
@@ -67,8 +69,9 @@ field_by_field! {
     Group { id, path, created_at }
     Registry {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
-        official_images
+        official_images, rules
     }
+    Rule { effect, image, tag, instead, reason, teams, from, until, digest, delay, strict }
     PrefixClaim { prefix, group_path, registry, since }
     Link { id, registry, upstream, position }
     Token { id, name, hash, group, role, created_at, expires_at }
@@ -82,7 +85,11 @@ field_by_field! {
 
     // Cache entries.
     ContentAccess { size, media_type, kind, sha1, created_at, create_revision, upstream_epoch }
-    TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch }
+    TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
+    SeenDigest { digest, first_seen_at }
+    DigestTagsQuery { upstreams, repository, digest }
+    DigestTags { tags }
+    DigestTag { tag, digest, first_seen_at, is_first }
     Descriptor { digest, size, media_type, kind }
     Usage { downloads, downloaded_at }
     Touch { entry, group, downloads, downloaded_at }

@@ -1,43 +1,38 @@
-//! Rules of upstreams: domain ↔ protobuf.
+//! Rules: domain ↔ protobuf.
 
 use super::codec::{DecodeError, Record};
-use crate::configuration::rule::{Effect, Rule, Rules};
+use super::field_types::WireField;
+use crate::configuration::rule::{Effect, RegistryRules, Rule, Rules};
 use crate::pb::meta::v1 as pb;
 
-const NAME: &str = "Rule";
+const EFFECTS: [(Effect, pb::Effect); Effect::ALL.len()] = [
+    (Effect::Allow, pb::Effect::Allow),
+    (Effect::Deny, pb::Effect::Deny),
+    (Effect::Warn, pb::Effect::Warn),
+    (Effect::Replace, pb::Effect::Replace),
+    (Effect::Pin, pb::Effect::Pin),
+    (Effect::Cooldown, pb::Effect::Cooldown),
+    (Effect::Release, pb::Effect::Release),
+];
 
-impl Record for Rule {
-    type Message = pb::Rule;
-
-    fn to_message(&self) -> pb::Rule {
-        let effect = match self.effect {
-            Effect::Deny => pb::Effect::Deny,
-            Effect::Allow => pb::Effect::Allow,
-        };
-        pb::Rule {
-            effect: effect.into(),
-            image: self.image.as_str().to_owned(),
-            tag: self.tag.as_ref().map(|tag| tag.as_str().to_owned()),
-            instead: self.instead.as_ref().map(|note| note.as_str().to_owned()),
-            reason: self.reason.as_ref().map(|note| note.as_str().to_owned()),
-        }
+impl WireField<i32> for Effect {
+    fn to_wire(&self) -> i32 {
+        EFFECTS.iter().find(|(effect, _)| effect == self).expect("all effects are listed").1.into()
     }
 
-    fn from_message(m: pb::Rule) -> Result<Self, DecodeError> {
-        let note = |text: Option<String>, field: &'static str| {
-            text.map(|text| text.parse()).transpose().map_err(|_| DecodeError::field(NAME, field))
-        };
-        Ok(Self {
-            effect: match pb::Effect::try_from(m.effect) {
-                Ok(pb::Effect::Deny) => Effect::Deny,
-                Ok(pb::Effect::Allow) => Effect::Allow,
-                Err(_) => return Err(DecodeError::field(NAME, "effect")),
-            },
-            image: m.image.parse().map_err(|_| DecodeError::field(NAME, "image"))?,
-            tag: m.tag.map(|tag| tag.parse()).transpose().map_err(|_| DecodeError::field(NAME, "tag"))?,
-            instead: note(m.instead, "instead")?,
-            reason: note(m.reason, "reason")?,
-        })
+    fn from_wire(wire: i32, message: &'static str, field: &'static str) -> Result<Self, DecodeError> {
+        let found = EFFECTS.iter().find(|(_, number)| i32::from(*number) == wire);
+        found.map(|(effect, _)| *effect).ok_or(DecodeError::field(message, field))
+    }
+}
+
+impl WireField<Vec<pb::Rule>> for RegistryRules {
+    fn to_wire(&self) -> Vec<pb::Rule> {
+        self.to_vec().to_wire()
+    }
+
+    fn from_wire(wire: Vec<pb::Rule>, message: &'static str, field: &'static str) -> Result<Self, DecodeError> {
+        Self::new(WireField::from_wire(wire, message, field)?).map_err(|_| DecodeError::field(message, field))
     }
 }
 

@@ -1,7 +1,9 @@
-//! The web interface in headless Chromium, with skopeo as the client. `browser/story.js` has the steps, and checks each page with axe.
+//! The web interface in headless Chromium, with real clients. The scripts in `browser` have the steps, and check each page with axe.
 
-use roadstead_testkit::{Sandbox, repository};
+use roadstead_loadtest::registry::Recipe;
+use roadstead_testkit::{POLL_INTERVAL, Roadstead, Sandbox, repository};
 
+use crate::support::engines::start_docker;
 use crate::support::is_long;
 use crate::support::public_registries::{self, CA_FILE};
 
@@ -14,4 +16,44 @@ async fn an_operator_gets_from_a_new_installation_to_the_explanation_of_a_failed
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
     let story = repository("tests/e2e/browser/story.js");
     println!("{}", sandbox.run(&format!("node '{}' . {}", story.display(), if is_long() { "long" } else { "" })));
+}
+
+/// The steps are in `browser/steering.js`. It moves the clock of Roadstead ahead.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
+    let sandbox = Sandbox::new();
+    let upstreams = public_registries::start(&sandbox).await;
+    let python = |seed| Recipe {
+        repository: "library/python".into(),
+        tag: "3.13".into(),
+        seed,
+        layers: vec![10 << 10],
+        tar: true,
+    };
+    upstreams[0].create_image(python(10)).await;
+    // The story asks for a new image by one file, and waits for another.
+    let (asked, moved) = (sandbox.path("move"), sandbox.path("moved"));
+    let _hub = tokio::spawn(async move {
+        while !asked.exists() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        upstreams[0].create_image(python(11)).await;
+        std::fs::write(moved, "").unwrap();
+        upstreams
+    });
+    sandbox.write("days", "+0d");
+    let clock = "LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME_TIMESTAMP_FILE=$PWD/days FAKETIME_NO_CACHE=1 \
+                 FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1";
+    let serve = format!(
+        "env {clock} roadstead serve --allow-upstream-network 127.0.0.0/8 --anonymous-pull false --upstream-ca {CA_FILE}"
+    );
+    let _roadstead = Roadstead::from(sandbox.start("roadstead", &serve)).until_it_serves();
+    sandbox.run("echo secret > password; roadstead upstream add dhi.io --registry 1 --username user --password-file password --hardened true");
+    let mirror =
+        "[[registry]]\nlocation = 'docker.io'\n[[registry.mirror]]\nlocation = '127.0.0.1:8080'\ninsecure = true\n";
+    sandbox.write("/etc/containers/registries.conf", mirror);
+    let _docker = start_docker(&sandbox, "{}");
+    sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
+    let story = repository("tests/e2e/browser/steering.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
 }

@@ -4,11 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Response;
 use http::request::Builder;
+use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -47,6 +48,17 @@ impl<'a, C: Cluster> Connections<'a, C> {
     pub async fn send(&mut self, gateway: usize, request: Builder, body: String) -> io::Result<Response<Bytes>> {
         let (response, end) = self.send_and_read(gateway, request, body, Reading::Fast).await?;
         end.map(|()| response)
+    }
+
+    /// Calls the management API as the admin.
+    pub async fn call(&mut self, gateway: usize, method: &str, path: &str, fields: &Value) -> io::Result<Value> {
+        let request = Request::builder().method(method).uri(format!("/api/{path}"));
+        let request = request.header("private-token", ADMIN_TOKEN).header("content-type", "application/json");
+        let response = self.send(gateway, request, fields.to_string()).await?;
+        if !response.status().is_success() {
+            return Err(io::Error::other(format!("{method} {path}: {} {:?}", response.status(), response.body())));
+        }
+        Ok(serde_json::from_slice(response.body()).unwrap_or_default())
     }
 
     /// Returns a response with as much of its body as was read, and why that is not all.

@@ -7,6 +7,7 @@ use http::Method;
 
 use crate::names::NamedPull;
 use crate::plan::{Change, Product};
+use crate::rules::RuledPull;
 use crate::settings::{Repository, Seconds, Settings};
 
 /// What a request names within a repository. Content is named by its number in the catalog.
@@ -113,6 +114,7 @@ pub struct History {
     pub(crate) statements: Vec<Statement>,
     pub(crate) answers: Vec<Answer>,
     pub(crate) named_pulls: Vec<NamedPull>,
+    pub(crate) ruled_pulls: Vec<RuledPull>,
 }
 
 impl History {
@@ -160,7 +162,8 @@ impl fmt::Display for History {
         });
         let statements = self.statements.iter().map(|statement| (statement.at, statement.to_string()));
         let answers = self.answers.iter().map(|answer| (answer.ended, answer.to_string()));
-        let mut lines: Vec<_> = steps.chain(statements).chain(answers).collect();
+        let ruled = self.ruled_pulls.iter().map(|pull| (pull.ended, pull.to_string()));
+        let mut lines: Vec<_> = steps.chain(statements).chain(answers).chain(ruled).collect();
         lines.sort_by(|a, b| a.0.total_cmp(&b.0));
         lines.iter().try_for_each(|(_, line)| writeln!(f, "{line}"))
     }

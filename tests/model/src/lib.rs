@@ -11,6 +11,8 @@ pub mod judge;
 mod names;
 mod plan;
 mod registry;
+mod rules;
+mod rules_run;
 mod run;
 mod settings;
 mod world;

@@ -43,8 +43,9 @@ pub async fn play(plan: &Plan, world: &World, cluster: &impl Cluster) -> io::Res
     tokio::join!(changes, clients.collect::<FuturesUnordered<_>>().count()).0?;
     let mut history = std::mem::take(&mut world.state().history);
     world.state().history.products.clone_from(&plan.products);
-    history.named_pulls =
-        operator.try_names(&registries, &history, &mut StdRng::seed_from_u64(plan.clients[0].seed)).await?;
+    let random = &mut StdRng::seed_from_u64(plan.clients[0].seed);
+    history.named_pulls = operator.try_names(&registries, &history, random).await?;
+    history.ruled_pulls = crate::rules_run::play(world, cluster, random).await?;
     Ok(history)
 }
 
@@ -233,13 +234,7 @@ impl<C: Cluster> Operator<'_, C> {
     /// Calls the gateways in turn.
     async fn call(&mut self, method: &str, path: &str, fields: Value) -> io::Result<Value> {
         self.calls += 1;
-        let request = Request::builder().method(method).uri(format!("/api/{path}"));
-        let request = request.header("private-token", ADMIN_TOKEN).header("content-type", "application/json");
-        let response = self.connections.send(self.calls % GATEWAYS, request, fields.to_string()).await?;
-        if !response.status().is_success() {
-            return Err(io::Error::other(format!("{method} {path}: {} {:?}", response.status(), response.body())));
-        }
-        Ok(serde_json::from_slice(response.body()).unwrap_or_default())
+        self.connections.call(self.calls % GATEWAYS, method, path, &fields).await
     }
 }
 

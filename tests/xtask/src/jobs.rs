@@ -134,7 +134,7 @@ pub const JOBS: &[Job] = &[
         BUILD_PREVIOUS,
         concat!(r#"ROADSTEAD_PREVIOUS_BIN="$TARGET/previous/target/release/roadstead" "#, long_e2e!("test(upgraded)")),
     ]),
-    job("long-year", Long, "800 days of a simulated wall clock", &[".ci/tools e2e faketime", BUILD_RELEASE, long_e2e!("test(/^year::/)")]),
+    job("long-year", Long, "800 days of a simulated wall clock", &[TOOLS, BUILD_RELEASE, long_e2e!("test(/^year::/)")]),
     job("long-pages", Long, "each page at three widths in both themes, and the full first load test", &[
         TOOLS,
         BUILD_RELEASE,

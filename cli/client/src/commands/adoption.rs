@@ -1,17 +1,16 @@
-//! `roadstead adoption` and `roadstead rule try`.
+//! `roadstead adoption`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use roadstead_api::{Adoption, AdoptionCounts, AdoptionQuery, FullRegistry, GroupName, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{Adoption, AdoptionCounts, AdoptionQuery, Effect, FullRegistry, GroupName, ReplaceableImage, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::aligned;
-use roadstead_proto::configuration::rule::Rule;
 
 use crate::error::ClientError;
 use crate::find::number;
 use crate::names::Names;
-use crate::output::{CommandOutput, cell, time};
-use crate::shared_upstreams::own_upstream;
+use crate::output::{CommandOutput, cell, optional, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Show how many pulls use hardened images, and which teams and images are left.
@@ -20,7 +19,7 @@ Pulls from an upstream count as hardened after `roadstead upstream update NAME -
 that upstream has a repository of the same name with a tag of the same or a newer version, or if `--counterparts` names one.
 Refused requests for such an image count too, because a client with a mirror then gets it elsewhere.";
 
-const INCOMPLETE: &str = "A limit has cut the usage data, so the numbers are too low.\n";
+pub(super) const INCOMPLETE: &str = "A limit has cut the usage data, so the numbers are too low.\n";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -38,23 +37,6 @@ pub struct Flags {
     limit: usize,
 }
 
-#[derive(Debug, clap::Subcommand)]
-pub enum RuleCommand {
-    /// Show which past pulls an additional rule would have refused; changes nothing
-    Try {
-        /// The upstream, by number or name
-        upstream: String,
-        /// The rule, such as 'deny library/python' or 'allow library/alpine:3.*'
-        rule: Rule,
-        /// How many days to cover, up to today
-        #[arg(long, value_name = "NUMBER", default_value_t = 28, value_parser = clap::value_parser!(u32).range(1..))]
-        days: u32,
-        /// Most lines to list
-        #[arg(long, value_name = "NUMBER", default_value_t = 20)]
-        limit: usize,
-    },
-}
-
 pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
     let registry_id = match &flags.registry {
         Some(registry) => Some(number::<FullRegistry>(api, registry).await?),
@@ -65,15 +47,6 @@ pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> 
     let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
     let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
     Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))
-}
-
-pub(crate) async fn try_rule(api: &Api, command: RuleCommand) -> Result<CommandOutput, ClientError> {
-    let RuleCommand::Try { upstream, rule, days, limit } = command;
-    let upstream = own_upstream(api, &upstream).await?;
-    let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
-    let request = v1::TRY_RULE.id(upstream.id).fields(&query);
-    let trial = api.call(format!("try the rule at upstream {upstream}"), request).await?;
-    Ok(CommandOutput::new(trial_text(&trial, limit), trial.into_json()))
 }
 
 fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
@@ -114,9 +87,27 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
             grouped_digits(one.refused),
             time(&one.last_pulled_at),
             teams.join(", "),
+            rules(one),
         ]
     });
-    text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS"], images, limit)
+    text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
+}
+
+/// What rules do to the image, and for which teams unless it is the same for all.
+fn rules(image: &ReplaceableImage) -> String {
+    let mut teams = BTreeMap::<Option<String>, BTreeSet<&str>>::new();
+    for one in &image.principals {
+        let rule = one.rule.as_ref().map(|rule| match (rule.effect, &rule.from) {
+            (Effect::Warn, _) | (_, None) => rule.effect.to_string(),
+            (_, Some(from)) => format!("{} from {}", rule.effect, time(from).trim_end_matches(" 00:00:00")),
+        });
+        teams.entry(rule).or_default().insert(&one.team);
+    }
+    let described = |(rule, of_rule): (&Option<String>, &BTreeSet<&str>)| {
+        let some = (teams.len() > 1).then(|| format!(" for {}", counted(of_rule.len() as u64, "team")));
+        Some(format!("{}{}", rule.as_ref()?, some.unwrap_or_default()))
+    };
+    optional(teams.iter().filter_map(described).reduce(|first, next| format!("{first}, {next}")).as_ref())
 }
 
 fn summary(adoption: &Adoption) -> String {
@@ -154,44 +145,8 @@ fn summary(adoption: &Adoption) -> String {
     text
 }
 
-fn trial_text(trial: &RuleTrial, limit: usize) -> String {
-    let days = counted(trial.days, "day");
-    let mut text = if trial.principals == 0 {
-        format!(
-            "It would have refused no pull in the last {days}, of {} in all.\n",
-            grouped_digits(trial.upstream_pulls)
-        )
-    } else if trial.pulls == 0 {
-        let accounts = counted(trial.principals, "account");
-        format!(
-            "It would have refused {accounts} that asked for these images in the last {days} without downloading them.\n"
-        )
-    } else {
-        format!(
-            "It would have refused {} of {} in {} in the last {days}.\n",
-            counted(trial.pulls, "pull"),
-            counted(trial.principals, "account"),
-            counted(trial.teams, "team"),
-        )
-    };
-    if trial.has_other_groups {
-        text.push_str(
-            "Other groups use this upstream too. The rule would apply to them, and only an admin sees their pulls.\n",
-        );
-    }
-    if !trial.is_complete {
-        text.push_str(INCOMPLETE);
-    }
-    let lines = trial.refused.iter().map(|one| {
-        let name = image(&one.image, one.tag.as_deref());
-        vec![cell(&one.by.principal), name, grouped_digits(one.by.pulls), time(&one.by.last_pulled_at)]
-    });
-    text.push_str(&table(&["ACCOUNT", "IMAGE", "PULLS", "LAST"], lines, limit));
-    text + "\nNothing was changed. `roadstead upstream rules` sets the rules.\n"
-}
-
 /// A paragraph with the first lines. Empty if there are none.
-fn table(head: &[&str], lines: impl ExactSizeIterator<Item = Vec<String>>, limit: usize) -> String {
+pub(super) fn table(head: &[&str], lines: impl ExactSizeIterator<Item = Vec<String>>, limit: usize) -> String {
     let count = lines.len();
     match count {
         0 => String::new(),
@@ -205,7 +160,7 @@ fn shares(name: String, counts: AdoptionCounts) -> Vec<String> {
     vec![name, grouped_digits(pulls), percent(hardened_pulls, pulls), percent(replaceable_pulls, pulls)]
 }
 
-fn image(repository: &str, tag: Option<&str>) -> String {
+pub(super) fn image(repository: &str, tag: Option<&str>) -> String {
     cell(tag.map_or_else(|| format!("{repository} (by digest)"), |tag| format!("{repository}:{tag}")))
 }
 
@@ -218,11 +173,11 @@ fn percent(part: u64, whole: u64) -> String {
     format!("{} %", if part == 0 || part == whole { rounded } else { rounded.clamp(1, 99) })
 }
 
-fn counted(number: u64, noun: &str) -> String {
+pub(super) fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", grouped_digits(number), if number == 1 { "" } else { "s" })
 }
 
-fn grouped_digits(number: u64) -> String {
+pub(super) fn grouped_digits(number: u64) -> String {
     indicatif::HumanCount(number).to_string()
 }
 
@@ -236,18 +191,6 @@ mod tests {
             [(0, 0, "-"), (0, 9, "0 %"), (1, 1000, "1 %"), (2, 3, "67 %"), (999, 1000, "99 %"), (9, 9, "100 %")]
         {
             assert_eq!(percent(part, whole), expected);
-        }
-    }
-
-    #[test]
-    fn the_first_line_of_a_trial_is_the_answer() {
-        let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
-        let harmful = RuleTrial { pulls: 91_240, principals: 212, teams: 1, ..harmless.clone() };
-        for (trial, expected) in [
-            (harmless, "It would have refused no pull in the last 7 days, of 100,000 in all."),
-            (harmful, "It would have refused 91,240 pulls of 212 accounts in 1 team in the last 7 days."),
-        ] {
-            assert_eq!(trial_text(&trial, 20).lines().next(), Some(expected));
         }
     }
 

@@ -11,6 +11,8 @@ pub(crate) mod group;
 pub(crate) mod key;
 pub(crate) mod login;
 pub(crate) mod registry;
+pub(crate) mod rule;
+pub(crate) mod tag;
 pub(crate) mod token;
 pub(crate) mod upstream;
 pub(crate) mod usage;

@@ -165,6 +165,7 @@ async fn with_settings(
         anonymous_pull: settings.anonymous_pull,
         prefix: settings.prefix.clone(),
         official_images: settings.official_images,
+        rules: None,
         open_shared_upstreams: settings.open_shared_upstreams.then_some(true),
     };
     if fields == FullRegistryFields::default() {

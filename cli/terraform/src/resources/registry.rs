@@ -1,7 +1,7 @@
 //! `roadstead_registry`, with its links.
 
 use async_trait::async_trait;
-use roadstead_api::{GroupName, UpstreamOrder, spec, v1, v4};
+use roadstead_api::{GroupName, Rule, UpstreamOrder, spec, v1, v4};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -34,12 +34,36 @@ fn naming(settings: &Object) -> Value {
     json!({ "prefix": field(settings, "prefix").as_str().unwrap_or_default(), "official_images": settings["official_images"] })
 }
 
+fn rules(value: &Value) -> Vec<Rule> {
+    serde_json::from_value(value.clone()).unwrap_or_default()
+}
+
+/// An import, which has no state yet, takes all rules.
+fn without_manual_rules(state: &Value, mut actual: Value) -> Value {
+    if let (true, Value::Array(items)) = (state.is_array(), &mut actual) {
+        let declared = rules(state);
+        items.retain(|item| {
+            !serde_json::from_value::<Rule>(item.clone()).is_ok_and(|rule| rule.is_manual_beside(&declared))
+        });
+    }
+    actual
+}
+
+/// The rules to send, if they differ from those of the server.
+fn new_rules(registry: &Object, prior: &Object, settings: &Object) -> Option<Vec<Rule>> {
+    let [current, before, declared] = [registry, prior, settings].map(|object| rules(field(object, "rules")));
+    let (manual, managed): (Vec<_>, Vec<_>) =
+        current.into_iter().partition(|rule| rule.is_manual_beside(&before) && rule.is_manual_beside(&declared));
+    let is_same = managed.iter().map(Rule::to_domain).eq(declared.iter().map(Rule::to_domain));
+    (!is_same).then(|| [declared, manual].concat())
+}
+
 #[async_trait]
 impl Resource for Registry {
     fn schema(&self) -> Schema {
         Schema {
             name: "registry",
-            description: "A virtual registry: one address for several upstreams, which are asked in order. Its upstreams stay when it is deleted.",
+            description: "A virtual registry: one address for several upstreams, which are asked in order. Its upstreams stay when it is deleted. Pins and releases that were made elsewhere are left alone.",
             attributes: vec![
                 Attribute::required("group_id", Type::Id("group"), "The group it belongs to.").replaces(),
                 Attribute::of(&spec::REGISTRY, "name"),
@@ -47,6 +71,7 @@ impl Resource for Registry {
                 Attribute::of(&spec::REGISTRY, "anonymous_pull"),
                 Attribute::of(&spec::REGISTRY, "prefix"),
                 Attribute::of(&spec::REGISTRY, "official_images"),
+                Attribute::of(&spec::REGISTRY, "rules").managing(without_manual_rules),
                 Attribute::of(&spec::REGISTRY, "open_shared_upstreams"),
                 Attribute::required(
                     "upstream_ids",
@@ -87,6 +112,10 @@ impl Resource for Registry {
                 .send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(naming(settings)))
                 .await
                 .map(with_upstream_ids)?;
+        }
+        if let Some(rules) = new_rules(&registry, created, settings) {
+            let sent = server.send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(json!({ "rules": rules }))).await;
+            registry = sent.map(with_upstream_ids)?;
         }
         let access = json!({ "anonymous_pull": settings["anonymous_pull"], "open_shared_upstreams": settings["open_shared_upstreams"] });
         let access = v1::UPDATE_REGISTRY.id(id).unchecked_fields(access);

@@ -8,5 +8,6 @@ mod image_names;
 mod login;
 mod nouns;
 mod refusals;
+mod rules;
 mod teams;
 mod usage;

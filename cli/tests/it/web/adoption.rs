@@ -36,11 +36,14 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     assert_eq!(csv.headers()[CONTENT_DISPOSITION], "attachment; filename=\"adoption.csv\"");
     assert!(csv.text().await.unwrap().contains("library/demo,1,2,demo,1-debian13"));
 
-    let trial = "/ui/adoption?deny=library/demo&upstream_id=1";
+    let trial = "/ui/registries/1/rules?effect=deny&image=library/demo";
     let reader = Visitor::with_role(&world, &roadstead, "reader").await;
     for (visitor, may_add) in [(&admin, true), (&reader, false)] {
-        let html = visitor.open(trial).await.html;
-        assert!(html.contains("It would have refused 1 pull of 1 account in 1 team."), "{html}");
-        assert_eq!(html.contains(r#"action="/ui/upstreams/1/rules""#), may_add);
+        let html = visitor.open(trial).await.html.replace('\u{a0}', " ");
+        assert!(
+            html.contains("It would have refused 1 pull of 1 account in 1 team") && html.contains("go past a refusal"),
+            "{html}"
+        );
+        assert_eq!(html.contains("Add the rule"), may_add);
     }
 }

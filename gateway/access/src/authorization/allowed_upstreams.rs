@@ -1,54 +1,13 @@
 //! Applies the rules of a registry's upstreams to a pull.
 
-use std::fmt;
 use std::sync::Arc;
 
 use roadstead_base::metadata::snapshot::{RegistryView, UpstreamView};
-use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Rule, RuleVerdict};
+use roadstead_proto::configuration::rule::RuleVerdict;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
 
-/// Why a rule excluded an upstream. Its text is shown to the client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Denial {
-    pub upstream: String,
-    pub upstream_id: UpstreamId,
-    /// The deciding rule and its position, from 1. `None` if there are allow rules and none of them matches the image.
-    pub rule: Option<(usize, Rule)>,
-}
-
-/// The rule that refused a pull, as the statistics count it.
-#[derive(Debug, Clone)]
-pub struct RuleRefusal {
-    pub upstream: UpstreamId,
-    /// Its text, such as `deny library/python`.
-    pub rule: String,
-}
-
-impl From<&Denial> for RuleRefusal {
-    fn from(denial: &Denial) -> Self {
-        let rule =
-            denial.rule.as_ref().map_or_else(|| "no allow rule matches".to_owned(), |(_, rule)| rule.to_string());
-        Self { upstream: denial.upstream_id, rule }
-    }
-}
-
-impl fmt::Display for Denial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some((position, rule)) = &self.rule else {
-            return write!(f, "no rule of upstream `{}` allows it", self.upstream);
-        };
-        write!(f, "rule {position} of upstream `{}` ({rule}) forbids it", self.upstream)?;
-        if let Some(reason) = &rule.reason {
-            write!(f, ": {reason}")?;
-        }
-        if let Some(instead) = &rule.instead {
-            write!(f, "; use {instead} instead")?;
-        }
-        Ok(())
-    }
-}
+use super::denial::Denial;
 
 /// Returns the registry with only those upstreams that may be called for this image: the ones whose rules allow it, and
 /// only its owners if it has any, and no owners of other images.
@@ -77,7 +36,7 @@ pub(super) fn apply(
         }
         match upstream.policy.decide(repository, tag) {
             RuleVerdict { allowed: true, .. } => allowed.push(Arc::clone(upstream)),
-            RuleVerdict { rule, .. } => denials.push(denial(upstream, rule)),
+            RuleVerdict { rule, .. } => denials.push(Denial::of_upstream(upstream, rule)),
         }
     }
     if denials.is_empty() {
@@ -131,16 +90,10 @@ pub(super) fn official(
     // Only at an upstream that is known to be Docker Hub does a pattern of one word match the full name.
     Some(match hub.policy.decide(word, tag) {
         RuleVerdict { allowed: false, rule: rule @ Some(_) } if !hub.upstream.settings.is_docker_hub() => {
-            (Arc::new(named.with_upstreams(Vec::new())), Some(denial(hub, rule)))
+            (Arc::new(named.with_upstreams(Vec::new())), Some(Denial::of_upstream(hub, rule)))
         }
         _ => apply(&named, full, tag),
     })
-}
-
-fn denial(upstream: &UpstreamView, rule: Option<usize>) -> Denial {
-    let settings = &upstream.upstream.settings;
-    let rule = rule.and_then(|at| Some((at + 1, settings.rules.as_slice().get(at)?.clone())));
-    Denial { upstream: settings.name.clone(), upstream_id: upstream.upstream.id, rule }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use roadstead_base::metadata::configuration_watch::Snapshots;
 use super::{Permit, PullTarget, decide};
 use crate::authentication::Principal;
 
-/// A permit that is decided again after each change of the configuration. The end of a token's lifetime does not matter:
+/// A permit that is decided again after each change of the configuration. The end of a token's lifetime and the date of a rule do not matter:
 /// a download that began before may finish.
 #[derive(Clone)]
 pub struct OngoingPermit {
@@ -27,17 +27,19 @@ impl OngoingPermit {
     /// The permit by the current configuration. `None` if the client may no longer pull the repository.
     pub fn current(&mut self) -> Option<&Permit> {
         let snapshot = self.snapshots.current();
-        if self.permit.revision != snapshot.revision {
-            let Permit { registry, repository, namespace, client, held, .. } = &self.permit;
+        if !self.permit.is_current(&snapshot) {
             let target = PullTarget {
-                registry: registry.registry.id,
-                namespace: namespace.as_ref(),
-                repository: repository.clone(),
+                registry: self.permit.registry_id(),
+                namespace: self.permit.namespace(),
+                repository: self.permit.repository().clone(),
                 tag: None,
+                account: None,
+                now: self.permit.rules().now(),
             };
             let principal = self.principal.renewed(&snapshot);
             let permit = decide(&snapshot, &principal, target, self.anonymous_pull).ok()?;
-            self.permit = permit.for_client(client.clone(), held.clone());
+            let requester = self.permit.requester();
+            self.permit = permit.for_client(requester.client, requester.slots);
         }
         Some(&self.permit)
     }

@@ -8,5 +8,6 @@ mod closest_tag;
 mod counterparts;
 pub(crate) mod report;
 pub(crate) mod rule_trial;
+pub(crate) mod rules;
 pub mod tag_lists;
 pub(crate) mod weeks;

@@ -12,14 +12,14 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::name::Tag;
-use roadstead_proto::records::statistics::Counts;
+use roadstead_proto::records::statistics::{Counts, team};
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
 
 use super::closest_tag::{closest_tag, newer_tag};
 use super::counterparts::{Candidate, GroupUpstreams};
 use super::tag_lists::{TagList, TagLists};
-use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, requests, team};
+use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, requests};
 
 /// How long a report waits for lists of tags, all weeks together.
 const LISTS_WAIT: Duration = Duration::from_secs(5);
@@ -270,6 +270,7 @@ fn images(
             image: image.repository.to_string(),
             tag: image.tag.as_ref().map(ToString::to_string),
             counterpart: counterpart.clone(),
+            replacement: None,
             pulls: total.pulls,
             refused: total.refused_pulls,
             last_pulled_at: Timestamp(total.last_pulled_at).into(),

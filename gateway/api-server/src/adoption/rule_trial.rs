@@ -1,25 +1,30 @@
-//! Finds the past pulls that an additional rule would have refused at an upstream.
+//! Finds the past pulls that an additional rule would have refused at an upstream, or applied to at a registry.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
 use roadstead_api::{DeniedImage, RuleTrial};
-use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Rule, Rules, TooManyRules, UpstreamPolicy};
+use roadstead_proto::configuration::registry::{Registry, UpstreamId};
+use roadstead_proto::configuration::rule::{
+    Effect, ImageRules, RegistryRules, Rule, Rules, RulesError, UpstreamPolicy,
+};
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::records::statistics::Counts;
+use roadstead_proto::records::statistics::{Counts, team};
 use roadstead_proto::time::Timestamp;
 
-use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, team};
+use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls};
 
 /// Most pairs of image and principal in a result, some 200 bytes each in the answer.
 const REFUSED_MAX: usize = 20_000;
 
+/// Whether the rule applies to the pull of an image by an account.
+type Applies = Box<dyn Fn(&PulledImage, &str) -> bool + Send>;
+
 /// A trial that is being added up.
 pub struct RuleTrialReport {
-    upstream: UpstreamId,
-    current: UpstreamPolicy,
-    proposed: UpstreamPolicy,
+    /// `None` for the trial at a registry, whose pulls are selected when they are read.
+    upstream: Option<UpstreamId>,
+    applies: Applies,
     upstream_pulls: u64,
     total: Counts,
     refused: BTreeMap<(PulledImage, String), Counts>,
@@ -28,31 +33,55 @@ pub struct RuleTrialReport {
 
 impl RuleTrialReport {
     /// An empty trial of the upstream's rules with one more at their end.
-    pub fn new(upstream: &Upstream, rule: Rule) -> Result<Self, TooManyRules> {
+    pub fn new(upstream: &Upstream, rule: Rule) -> Result<Self, RulesError> {
         let mut proposed = upstream.settings.clone();
         proposed.rules = Rules::new([proposed.rules.as_slice(), &[rule]].concat())?;
-        Ok(Self {
-            upstream: upstream.id,
-            current: upstream.settings.policy(),
-            proposed: proposed.policy(),
+        let [current, proposed] = [&upstream.settings, &proposed].map(|settings| settings.policy());
+        let applies = move |image: &PulledImage, _: &str| {
+            let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
+            // What the current rules refuse is no effect of the new one.
+            allows(&current) && !allows(&proposed)
+        };
+        Ok(Self::empty(Some(upstream.id), Box::new(applies)))
+    }
+
+    /// The same for a registry, on the day on which the rule begins.
+    pub fn of_registry(registry: &Registry, rule: Rule, now: Timestamp) -> Result<Self, RulesError> {
+        let (effect, at) = (rule.effect, rule.from.map_or(now, |from| from.max(now)));
+        let mut rules = registry.rules.to_vec();
+        rules.retain(|other| !other.has_subject_of(&rule));
+        // As the first one, it has the same number in errors as when it is added.
+        rules.insert(0, rule);
+        let rules = RegistryRules::new(rules)?;
+        let applies = move |image: &PulledImage, account: &str| {
+            let rules = ImageRules::of_client(&rules, || account.to_owned(), at).with_name(&image.repository);
+            let tag = image.tag.as_ref();
+            let is_reached = effect == Effect::Deny || effect == Effect::Replace || rules.verdict(tag).is_none();
+            is_reached && rules.deciding(effect, tag, at).is_some_and(|deciding| deciding.number == 1)
+        };
+        Ok(Self::empty(None, Box::new(applies)))
+    }
+
+    fn empty(upstream: Option<UpstreamId>, applies: Applies) -> Self {
+        Self {
+            upstream,
+            applies,
             upstream_pulls: 0,
             total: Counts::default(),
             refused: BTreeMap::new(),
             is_complete: true,
-        })
+        }
     }
 
     pub fn add(&mut self, week: WeekOfPulls) {
         self.is_complete &= week.is_complete;
         // The rule would also refuse a client that has the image and only looks up its tag.
         for AccountPulls { image, account, counts, .. } in week.pulls.into_iter().chain(week.lookups) {
-            if image.upstream != self.upstream {
+            if self.upstream.is_some_and(|upstream| upstream != image.upstream) {
                 continue;
             }
             self.upstream_pulls = self.upstream_pulls.saturating_add(counts.pulls);
-            let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
-            // What the current rules refuse is no effect of the new one.
-            if allows(&self.proposed) || !allows(&self.current) {
+            if !(self.applies)(&image, &account) {
                 continue;
             }
             self.total.add(counts);

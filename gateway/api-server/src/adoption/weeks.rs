@@ -4,7 +4,7 @@ use roadstead_api::PrincipalPulls;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsRow, team};
 use roadstead_proto::time::Timestamp;
 
 pub const WEEK_DAYS: u32 = 7;
@@ -79,16 +79,6 @@ pub(super) fn requests(counts: Counts) -> u64 {
     counts.pulls.saturating_add(counts.refused_pulls)
 }
 
-/// The first part of a job's project, or the namespace of a Kubernetes service account. Any other account is a team of its own.
-pub fn team(account: &str) -> &str {
-    let Some(project) = account.strip_prefix("job:") else { return account };
-    let first_part = match project.strip_prefix("system:serviceaccount:") {
-        Some(service_account) => service_account.split_once(':'),
-        None => project.split_once('/'),
-    };
-    first_part.map_or(project, |(team, _)| team)
-}
-
 pub(super) fn principal_pulls(account: &str, counts: Counts) -> PrincipalPulls {
     PrincipalPulls {
         principal: account.to_owned(),
@@ -96,6 +86,7 @@ pub(super) fn principal_pulls(account: &str, counts: Counts) -> PrincipalPulls {
         pulls: counts.pulls,
         refused: counts.refused_pulls,
         last_pulled_at: Timestamp(counts.last_pulled_at).into(),
+        rule: None,
     }
 }
 

@@ -25,7 +25,7 @@ use crate::router::Route;
 
 /// How often a change of an upstream is tried if other clients change it too. Each conflict means that another change
 /// succeeded, so as many clients would have to change the same upstream at once.
-const CHANGE_TRIES_MAX: usize = 1000;
+pub(crate) const CHANGE_TRIES_MAX: usize = 1000;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

@@ -17,6 +17,19 @@ pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
     })
 }
 
+pub fn replaced(requested: &str, replacement: &str, rule: usize) -> Step {
+    Step::new(format!("Rule {rule} of the registry replaces {requested} with {replacement}."))
+}
+
+/// A pin or a cooldown selects the digest of a tag.
+pub fn chosen(rule: impl Display, digest: impl Display) -> Step {
+    Step::new(format!("By {rule}, the tag stands for {digest}."))
+}
+
+pub fn held(digest: impl Display, until: &str) -> Step {
+    Step::new(format!("The newer image {digest} is held until {until}."))
+}
+
 /// A rule excludes one of several upstreams.
 pub fn excluded(denial: impl Display) -> Step {
     Step::new(format!("An upstream is left out: {denial}."))

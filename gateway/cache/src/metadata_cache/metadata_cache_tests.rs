@@ -63,15 +63,7 @@ fn rows_that_were_requested_before_a_purge_are_not_kept() {
     let cache = metadata_cache();
     let view = view();
     let tag = || cache.tag(&view, &"a".parse().unwrap(), &"x".parse().unwrap());
-    let entry = TagEntry {
-        digest: Digest::sha256(b"x"),
-        checked_at: NOW,
-        created_at: NOW,
-        updated_at: NOW,
-        upstream_etag: None,
-        gone_since: None,
-        upstream_epoch: view.upstream.epoch,
-    };
+    let entry = TagEntry::confirmed(None, Digest::sha256(b"x"), view.upstream.epoch, NOW);
     let requested = tag();
     requested.set_entry(entry.clone());
     assert!(tag().entry().is_some());

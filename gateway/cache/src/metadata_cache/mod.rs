@@ -269,6 +269,14 @@ impl MetadataCache {
         self.descriptors.get(&content_key(view, repository, digest))
     }
 
+    /// Whether a repository has a digest, or a manifest that names it, as far as this gateway has seen or looked up.
+    pub fn knows(&self, registry: &RegistryView, repository: &RepositoryName, digest: &Digest) -> bool {
+        let at = |view: &UpstreamView| {
+            self.cached(view, repository, digest).is_some() || self.descriptor(view, repository, digest).is_some()
+        };
+        registry.upstreams.iter().any(|view| at(view))
+    }
+
     /// The upstreams to ask for a digest: first those whose manifests name it or that have delivered it. The others follow, because
     /// a manifest of one upstream must not hide what another one has.
     pub fn likely_first(

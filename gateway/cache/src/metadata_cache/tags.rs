@@ -89,8 +89,18 @@ impl CachedTag {
         if is_announced {
             entry.checked_at = checked_at(&entry).unwrap_or(now);
         }
+        let recorded = entry.history.clone();
         self.replace_entry(entry, |new, known| {
             (new.upstream_epoch, checked_at(new), is_announced) > (known.upstream_epoch, checked_at(known), false)
+        });
+        // An answer that arrived while the metadata was unavailable may lack the earlier digests.
+        self.change(|shared| {
+            if let Some(known) = shared.entry.as_mut().filter(|known| known.history != recorded) {
+                let current = recorded.first().map(|seen| seen.digest);
+                let unrecorded = known.history.iter().take_while(|seen| Some(seen.digest) != current);
+                let unrecorded: Vec<_> = unrecorded.copied().collect();
+                known.history = unrecorded.into_iter().rev().fold(recorded, |history, seen| history.with(seen));
+            }
         });
     }
 

@@ -40,7 +40,7 @@ impl DigestResolver {
         permit.registry().upstreams.iter().find_map(|view| {
             let content = self.metadata.cached(view, permit.repository(), digest)?;
             let manifest = self.manifests.in_memory(digest, &content)?;
-            Some(Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Hit, age: None })
+            Some(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Hit))
         })
     }
 
@@ -69,7 +69,7 @@ impl DigestResolver {
         content: &AccessibleContent,
     ) -> Option<Resolved> {
         let manifest = self.manifests.load(view, permit.repository(), digest, content).await?;
-        Some(Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Hit, age: None })
+        Some(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Hit))
     }
 
     /// Gets a manifest from the store, another region or an upstream, although it may be in memory.
@@ -96,7 +96,7 @@ impl DigestResolver {
         }
         for (view, _) in &lookup.elsewhere.with_access {
             if let Some(manifest) = self.manifests.copy(permit.group(), view, repository, digest).await {
-                return Ok(Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Copied, age: None });
+                return Ok(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Copied));
             }
         }
         trace::step(steps::not_cached);
@@ -128,11 +128,6 @@ impl DigestResolver {
         if let UpstreamAnswer::NotHere(miss) = answer {
             metadata.failures.insert(view, key, Ok(miss));
         }
-        Ok(answer.map(|manifest| Resolved {
-            manifest,
-            upstream: view.upstream.id,
-            status: CacheStatus::Miss,
-            age: None,
-        }))
+        Ok(answer.map(|manifest| Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Miss)))
     }
 }

@@ -50,7 +50,13 @@ impl CachedCopy {
     pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
         let is_new = matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
         let age = shown_age(&self.view, self.age(now)).filter(|_| !is_new);
-        Resolved { manifest: self.manifest, upstream: self.view.upstream.id, status, age }
+        Resolved {
+            manifest: self.manifest,
+            upstream: self.view.upstream.id,
+            status,
+            age,
+            history: Some(self.entry.history),
+        }
     }
 
     /// The same if no upstream has confirmed it, for this reason.

@@ -1,7 +1,7 @@
 //! Resolves references to manifests: from the cache while a tag is fresh, else by asking the upstreams in order.
 //!
 //! Tags are cached by upstream, not by registry, because the same name may refer to different images at each. Every pull selects the copy
-//! by the upstreams of its permit, so no change of order or rules loses one.
+//! by the upstreams of its permit, so no change of order or rules loses one. [`steering`](crate::steering) then applies pins and cooldowns.
 
 mod digest;
 mod freshness;
@@ -21,7 +21,7 @@ use freshness::CachedCopies;
 use higher_upstreams::HigherUpstreams;
 use refresh_ahead::RefreshAhead;
 use result::ResolveResult;
-use roadstead_access::authorization::{ManifestTarget, Permit};
+use roadstead_access::authorization::Permit;
 use roadstead_base::config::Timeouts;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
 use roadstead_base::memory::bounded_cache::Cache;
@@ -29,6 +29,7 @@ use roadstead_base::memory::ttl_cache::Remembered;
 use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::metrics::TagMetrics;
 use roadstead_base::single_flight::SingleFlight;
+use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::limits;
@@ -92,13 +93,19 @@ impl Resolver {
         Self { official, tags, digests: Arc::new(digests) }
     }
 
-    /// Answers from memory only: a fresh tag or a digest. Nearly every pull takes this path, so it never waits. A tag
-    /// that expires soon is refreshed in the background.
-    pub fn in_memory(&self, permit: &Permit, reference: &Reference) -> Option<Resolved> {
-        match reference {
-            Reference::Tag(tag) => self.tags.in_memory(permit, tag),
-            Reference::Digest(digest) => self.digests.in_memory(permit, digest),
-        }
+    /// Answers a fresh tag from memory only, with the manifest that `choose` selects. Nearly every pull takes this path, so it never
+    /// waits. A tag that expires soon is refreshed in the background.
+    pub fn tag_in_memory(
+        &self,
+        permit: &Permit,
+        tag: &Tag,
+        choose: impl FnOnce(&TagEntry) -> Option<Digest>,
+    ) -> Option<Resolved> {
+        self.tags.in_memory(permit, tag, choose)
+    }
+
+    pub fn digest_in_memory(&self, permit: &Permit, digest: &Digest) -> Option<Resolved> {
+        self.digests.in_memory(permit, digest)
     }
 
     /// Resolves a reference, with requests to the upstreams if necessary.
@@ -125,18 +132,12 @@ impl Resolver {
         let reference = Reference::Digest(*subject);
         for next in [permit, &permit.official(None)?] {
             if self.official.recorded(permit, &reference).await.is_none()
-                && self.in_memory(permit, &reference).is_none()
+                && self.digest_in_memory(permit, subject).is_none()
             {
                 self.cache_subject(next, subject).await;
             }
         }
         self.official.recorded(permit, &reference).await
-    }
-
-    /// What the policy decides on before a resolved manifest is served.
-    pub fn target<'a>(&self, reference: &'a Reference, resolved: &'a Resolved) -> ManifestTarget<'a> {
-        let cached_for = self.tags.copies.clock.now().since(resolved.manifest.created_at);
-        ManifestTarget { reference, digest: &resolved.manifest.digest, upstream: resolved.upstream, cached_for }
     }
 
     /// Asks the upstreams for a tag, whatever is cached. If they do not confirm it, the result is a stale copy or an error.

@@ -185,12 +185,7 @@ impl OfficialImages {
         absences
     }
 
-    /// Whether the repository has the digest, or a manifest that names it, as far as this gateway has seen.
     fn has(&self, permit: &Permit, digest: &Digest) -> bool {
-        let (metadata, repository) = (&self.copies.metadata, permit.repository());
-        permit.registry().upstreams.iter().any(|view| {
-            metadata.cached(view, repository, digest).is_some()
-                || metadata.descriptor(view, repository, digest).is_some()
-        })
+        self.copies.metadata.knows(permit.registry(), permit.repository(), digest)
     }
 }

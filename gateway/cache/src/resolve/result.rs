@@ -5,6 +5,7 @@ use std::time::Duration;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::single_flight::{Abandoned, FlightRole};
+use roadstead_proto::cache::tag_history::TagHistory;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::image::name::{Reference, RepositoryName};
@@ -24,6 +25,14 @@ pub struct Resolved {
     /// Time since the upstream last confirmed that the tag names this manifest. `None` if the upstream did so for this
     /// request, and for digests, whose content cannot change.
     pub age: Option<Duration>,
+    /// The digests of the tag at that upstream. `None` for a digest.
+    pub history: Option<TagHistory>,
+}
+
+impl Resolved {
+    pub(super) fn of_digest(manifest: Manifest, upstream: UpstreamId, status: CacheStatus) -> Self {
+        Self { manifest, upstream, status, age: None, history: None }
+    }
 }
 
 pub(super) type ResolveResult = Result<Resolved, FetchError>;

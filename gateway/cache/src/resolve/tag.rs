@@ -16,6 +16,7 @@ use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::{Freshness, Route, TagEntry, TagKey};
 use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::{limits, trace};
@@ -56,7 +57,12 @@ pub(super) struct TagResolver {
 }
 
 impl TagResolver {
-    pub(super) fn in_memory(&self, permit: &Permit, tag: &Tag) -> Option<Resolved> {
+    pub(super) fn in_memory(
+        &self,
+        permit: &Permit,
+        tag: &Tag,
+        choose: impl FnOnce(&TagEntry) -> Option<Digest>,
+    ) -> Option<Resolved> {
         let CachedCopies { metadata, manifests, clock, .. } = &*self.copies;
         let repository = permit.repository();
         let answers = permit
@@ -69,25 +75,26 @@ impl TagResolver {
             .copies
             .fresh_entry(permit, tag, answers, now)
             .filter(|fresh| fresh.has_route || permit.registry().is_narrowed)?;
-        let digest = &fresh.entry.digest;
+        let digest = &choose(&fresh.entry)?;
         let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
-        Some(self.serve_fresh(permit, tag, &fresh, manifest, now))
+        Some(self.serve_fresh(permit, tag, fresh, manifest, now))
     }
 
     fn serve_fresh(
         &self,
         permit: &Permit,
         tag: &Tag,
-        fresh: &FreshEntry<'_>,
+        fresh: FreshEntry<'_>,
         manifest: Manifest,
         now: Timestamp,
     ) -> Resolved {
-        let FreshEntry { view, ref entry, status, is_recheck_due, .. } = *fresh;
-        self.refresh_ahead.refresh_if_due(permit, tag, view, entry, now);
+        let FreshEntry { view, entry, status, is_recheck_due, .. } = fresh;
+        self.refresh_ahead.refresh_if_due(permit, tag, view, &entry, now);
         if is_recheck_due {
             self.higher_upstreams.recheck(permit, tag, now);
         }
-        Resolved { manifest, upstream: view.upstream.id, status, age: shown_age(view, now.since(entry.checked_at)) }
+        let age = shown_age(view, now.since(entry.checked_at));
+        Resolved { manifest, upstream: view.upstream.id, status, age, history: Some(entry.history) }
     }
 
     /// The fresh entry of a tag that was read, if its manifest is cached.
@@ -108,7 +115,7 @@ impl TagResolver {
         let (state, _) = read.await.map_err(|_| FetchError::Abandoned)?;
         if let Some((fresh, manifest)) = self.fresh(permit, &state).await {
             self.record_route(permit, &state, fresh.view.upstream.id);
-            return Ok(self.serve_fresh(permit, tag, &fresh, manifest, self.copies.clock.now()));
+            return Ok(self.serve_fresh(permit, tag, fresh, manifest, self.copies.clock.now()));
         }
         trace::step(if state.copy.is_some() { steps::unconfirmed } else { steps::not_cached });
         let stale = async {

@@ -21,6 +21,7 @@ use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::oci::manifest;
 use roadstead_proto::cache::entry::{ContentKind, Descriptor, EntryRef};
 use roadstead_proto::cache::object::ReferencedObject;
+use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
@@ -38,6 +39,7 @@ use crate::fetch::manifests::Manifest;
 use crate::fetch::next_upstream::may_be_skipped;
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::{Resolved, Resolver};
+use crate::steering::{ServeError, Steering};
 use crate::stored_objects::StoredObjects;
 
 /// Most manifests of one image: an index has one for each variant of a platform.
@@ -56,6 +58,8 @@ const DOWNLOADS: usize = 4;
 /// Downloads images and other content without a client.
 pub struct WarmUp {
     pub resolver: Arc<Resolver>,
+    pub steering: Arc<Steering>,
+    pub clock: Arc<dyn Clock>,
     pub blobs: Arc<Blobs>,
     pub metadata: Arc<MetadataCache>,
     pub snapshots: Arc<Snapshots>,
@@ -94,15 +98,15 @@ pub struct WarmImage {
     first_blob: Option<Digest>,
 }
 
-struct ImageContent<'a> {
+pub(crate) struct ImageContent<'a> {
     manifests: Vec<Digest>,
-    blobs: Vec<Descriptor>,
+    pub(crate) blobs: Vec<Descriptor>,
     /// A requested platform that the image does not have.
     missing: Option<&'a Platform>,
 }
 
 impl WarmUp {
-    /// Checks the tag of an image with its upstream, and downloads its manifests, configurations, layers and signatures. Returns when all are
+    /// Checks the tag of an image with its upstream, and downloads what a pull gets: its manifests, configurations, layers and signatures. Returns when all are
     /// stored.
     ///
     /// # Errors
@@ -115,10 +119,19 @@ impl WarmUp {
     ) -> Result<WarmImage, WarmUpError> {
         let name: ImageReference = name.parse()?;
         let reference = name.reference_or_latest();
-        let (permit, Resolved { manifest, upstream, status, .. }) = self.resolve(request, name, &reference).await?;
+        let (permit, current) = self.resolve(request, name, &reference).await?;
+        let reference = permit.other_reference(&reference).unwrap_or(reference);
+        let is_stale = matches!(current.status, CacheStatus::Stale { .. });
+        let Resolved { manifest, upstream, .. } = match self.steering.select(&permit, &reference, current).await {
+            Ok(served) => served.resolved,
+            Err(ServeError::Held(denial)) => return Err(WarmUpError::Denied(denial)),
+            Err(ServeError::Fetch(error)) => return Err(error.into()),
+        };
         // An image that is kept warm is in use, although no client may pull it for long.
-        let repository = permit.repository().clone();
-        self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
+        for reference in [reference, Reference::Digest(manifest.digest)] {
+            let repository = permit.repository().clone();
+            self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
+        }
         // The image must not depend on the cache entries of another upstream.
         let whole = permit;
         let permit = whole.registry().upstream(upstream).map_or_else(|| whole.clone(), |view| whole.at(view));
@@ -138,7 +151,7 @@ impl WarmUp {
         if let Some(platform) = missing {
             return Err(WarmUpError::NoPlatform(platform.to_string()));
         }
-        if matches!(status, CacheStatus::Stale { .. }) {
+        if is_stale {
             return Err(WarmUpError::Unconfirmed);
         }
         for view in &whole.registry().upstreams {
@@ -169,14 +182,19 @@ impl WarmUp {
         if let Some(other) = name.registry.filter(|other| *other != request.registry) {
             return Err(WarmUpError::OtherRegistry(other));
         }
-        let target = PullTarget::of_image(view, &name, reference.tag());
+        let target = PullTarget::of_image(view, &name, reference.tag(), self.clock.now());
         let decision = authorization::decide(&snapshot, request.principal, target, request.anonymous_pull);
         let mut permit = decision.map_err(|error| match (error, name.namespace.clone()) {
             (PermitError::Rule(denial), _) => WarmUpError::Denied(denial),
             (PermitError::UnknownNamespace, Some(host)) => WarmUpError::NoUpstream(host, request.registry),
             _ => WarmUpError::NoRegistry,
         })?;
-        let attempt = |permit| async move { self.manifest(&permit, reference).await };
+        let attempt = |permit: Permit| async move {
+            let reference = permit.other_reference(reference).unwrap_or_else(|| reference.clone());
+            // The upstream may have deleted a tag that is pinned.
+            let pin = reference.tag().and_then(|tag| permit.rules().choose(tag, &[]).ok()?);
+            self.manifest(&permit, &pin.map_or(reference, |pin| Reference::Digest(pin.digest))).await
+        };
         match self.resolver.official.in_order(&mut permit, Some(reference), attempt, |error| Some(error.clone())).await
         {
             Ok(resolved) => Ok((permit, resolved)),
@@ -211,7 +229,7 @@ impl WarmUp {
     }
 
     /// Fetches the manifests that clients of these platforms pull, through any number of indexes.
-    async fn content<'a>(
+    pub(crate) async fn content<'a>(
         &self,
         permit: &Permit,
         image: &Manifest,
@@ -370,7 +388,14 @@ impl WarmUp {
             let mut hosts = view.namespaces.iter().filter(|(_, named)| named.upstream(upstream).is_some());
             let view = view.upstream(upstream)?;
             let namespace = hosts.next().filter(|_| view.upstream.settings.host_only).map(|(host, _)| host);
-            let target = PullTarget { registry: *registry, namespace, repository: repository.clone(), tag: None };
+            let target = PullTarget {
+                registry: *registry,
+                namespace,
+                repository: repository.clone(),
+                tag: None,
+                account: None,
+                now: self.clock.now(),
+            };
             // The gateway itself needs no token.
             let permit = authorization::decide(&snapshot, &Principal::Anonymous, target, true).ok()?;
             permit.registry().upstream(upstream).is_some().then(|| permit.at(view))

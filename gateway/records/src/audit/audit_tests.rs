@@ -160,6 +160,7 @@ pub(super) fn audited_pull(image: &str, method: Method) -> AuditedPull {
         registry: RegistryId(1),
         repository: repository.parse().unwrap(),
         reference: Reference::Tag(tag.parse().unwrap()),
+        requested: None,
         operation: "manifest",
         method,
         client: "10.0.0.7".parse().unwrap(),
@@ -177,6 +178,7 @@ pub(super) fn outcome(status: u16, cache: &'static str) -> PullOutcome {
         is_image: true,
         error: None,
         refusal: None,
+        warning: None,
         redirected_bytes: 0,
     }
 }

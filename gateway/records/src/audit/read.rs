@@ -133,7 +133,9 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
         return true;
     }
     let separator = if pull.reference.contains(':') { '@' } else { ':' };
+    let requested = pull.requested.as_deref().and_then(|name| name.split_at_checked(name.find([':', '@'])?));
     image.matches(&pull.image, &format!("{separator}{}", pull.reference))
+        || requested.is_some_and(|(repository, reference)| image.matches(repository, reference))
 }
 
 /// Adds the newest matching records of some lines to `found`. Only lines whose time is new enough are parsed.

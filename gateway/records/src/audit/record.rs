@@ -8,6 +8,7 @@ use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::RuleRefusal;
 use roadstead_api::{ChangeLine, ObjectLine, PrincipalLine, Record, RecordBody, RuleChanges, iso8601};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::time::Timestamp;
 use serde::Serialize;
@@ -22,6 +23,8 @@ pub struct AuditedPull {
     pub registry: RegistryId,
     pub repository: RepositoryName,
     pub reference: Reference,
+    /// The image that the client named, if a rule has replaced it.
+    pub requested: Option<Box<str>>,
     /// `manifest` or `blob`.
     pub operation: &'static str,
     pub method: Method,
@@ -54,6 +57,7 @@ pub struct PullOutcome {
     pub error: Option<String>,
     /// Boxed, so that the records of other pulls stay small.
     pub refusal: Option<Box<RuleRefusal>>,
+    pub warning: Option<Notice>,
     /// The bytes that the client was sent to the object store for.
     pub redirected_bytes: u64,
 }
@@ -158,6 +162,8 @@ impl PullRecord {
             Some(digest) => line.text(r#"","digest":""#).text(text(digest)).text("\""),
             None => line.text(r#"","digest":null"#),
         };
+        let line = pull.requested.iter().fold(line, |line, name| line.text(r#","requested":"#).value(name));
+        let line = outcome.warning.iter().fold(line, |line, notice| line.text(r#","warning":"#).value(notice.text()));
         let line = line.text(r#","upstream_id":"#).value(outcome.upstream.map(|id| id.0));
         let line = line.text(r#","upstream":"#).value(names.upstream);
         let line = line.text(r#","cache":""#).text(outcome.cache);

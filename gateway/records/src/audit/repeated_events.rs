@@ -179,7 +179,7 @@ impl MergedEvents {
                 pull.is_partial = false;
                 if self.detail != Detail::Full {
                     pull.reference = several();
-                    pull.digest = None;
+                    (pull.digest, pull.requested, pull.warning) = (None, None, None);
                 }
                 if self.detail == Detail::Client {
                     pull.image = several();
@@ -233,7 +233,9 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
             let response = (outcome.status, outcome.cache, outcome.upstream, &outcome.digest, &outcome.error);
             // The parts of a long download stay separate.
             let part = record.is_partial.then_some(&pull.request);
-            seeded.hash_one((client, detail, pull.registry, repository, is_full.then_some((request, response, part))))
+            let by_rules = (&pull.requested, &outcome.warning);
+            let all = is_full.then_some((request, response, part, by_rules));
+            seeded.hash_one((client, detail, pull.registry, repository, all))
         }
         AuditEvent::Change(record) => {
             let action = (detail != Detail::Client).then_some(&record.action);

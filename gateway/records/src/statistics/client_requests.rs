@@ -45,7 +45,7 @@ impl<'a> RequestLabels<'a> {
         Self {
             half_hour: HalfHour::of(*at),
             registry: pull.registry,
-            upstream: refusal.map(|refusal| refusal.upstream).or(outcome.upstream),
+            upstream: refusal.and_then(|refusal| refusal.upstream).or(outcome.upstream),
             repository: &pull.repository,
             tag: request.tag.as_ref(),
             account: (principal.kind, principal.account),

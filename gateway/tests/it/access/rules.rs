@@ -15,11 +15,10 @@ use crate::support::world::{World, blob, eventually, manifest, read};
 
 pub(crate) fn deny(image: &str, tag: Option<&str>, instead: Option<&str>) -> Rule {
     Rule {
-        effect: Effect::Deny,
-        image: image.parse().unwrap(),
         tag: tag.map(|tag| tag.parse().unwrap()),
         instead: instead.map(|text| text.parse().unwrap()),
         reason: instead.map(|_| "it is not hardened".parse().unwrap()),
+        ..Rule::new(Effect::Deny, image.parse().unwrap())
     }
 }
 

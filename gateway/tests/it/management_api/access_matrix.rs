@@ -153,6 +153,8 @@ impl ManagementWorld {
             "VU3" => of(upstream, Some(json!({ "on_error": "next" }))),
             "RU2" => of(upstream, Some(json!({ "rules": [] }))),
             "RU3" => Case::new(About::Group, format!("{}?rule=deny+a", filled(&upstream.to_string())), None),
+            "RU4" => of(registry, Some(json!({ "add": [] }))),
+            "RU5" => Case::new(About::Group, format!("{}?rule=deny+a", filled(&registry.to_string())), None),
             "AD1" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
             "A1" | "VU5" => {
                 let body = json!({ "registry_id": registry, "upstream_id": loose });

@@ -11,6 +11,7 @@ use roadstead_api::{
 };
 use serde_json::json;
 
+use super::rule_form;
 use crate::components::{Form, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -181,7 +182,11 @@ impl Row {
         };
         let image =
             if name.contains('*') { ImageName::new(name) } else { ImageName::new(name).linked(Some(pull.registry_id)) };
-        Some(Self { verb: verb.to_owned(), image: Some(image), result, request: has_failed.then_some(request), ..self })
+        let requested = pull.requested.as_ref().map(|name| format!("in place of {}", rule_form::short(name)));
+        let rules =
+            requested.or_else(|| Some(format!("with the warning “{}”", rule_form::short(pull.warning.as_ref()?))));
+        let request = has_failed.then_some(request);
+        Some(Self { verb: verb.to_owned(), image: Some(image), result, rules, request, ..self })
     }
 
     fn of_change(self, change: ChangeLine) -> Self {

@@ -8,6 +8,7 @@ mod keyboard_shortcuts;
 mod live;
 mod overview;
 mod registries;
+mod rule_form;
 mod search;
 mod settings;
 mod upstream_health;
@@ -21,6 +22,7 @@ pub fn routes(backend: &Backend) -> Router {
     Router::new()
         .merge(overview::routes())
         .merge(registries::routes())
+        .merge(rule_form::routes())
         .merge(upstreams::routes())
         .merge(why::routes())
         .merge(audit::routes())

@@ -143,7 +143,7 @@ fn record_tag(
     let key = table::tag_key(upstream.id, &entry.repository, tag);
     let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
     let position = before.as_ref().map(IndexPosition::from);
-    let current = before.filter(|tag| tag.upstream_epoch == upstream.epoch);
+    let current = before.clone().filter(|tag| tag.upstream_epoch == upstream.epoch);
     match verdict {
         TagVerdict::NotHere { forbidden, registry } => {
             if let Some(registry) = *registry {
@@ -175,7 +175,7 @@ fn record_tag(
                 return Ok(());
             }
             let moved = current.as_ref().is_none_or(|tag| tag.digest != *digest);
-            let confirmed = TagEntry::confirmed(current.as_ref(), *digest, upstream.epoch, now);
+            let confirmed = TagEntry::confirmed(before.as_ref(), *digest, upstream.epoch, now);
             let tag_entry = TagEntry { checked_at, upstream_etag: upstream_etag.clone(), ..confirmed };
             store(context.rows, Table::Tags, &key, &tag_entry)?;
             context.rows.delete(Table::MissingSignatures, &key)?;

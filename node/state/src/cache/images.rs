@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::cache::tag_history::TagHistory;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
@@ -26,6 +27,8 @@ const MANIFESTS_AT_ONCE: usize = 100;
 /// The tags and manifests of one repository.
 pub(crate) struct RepositoryImages {
     tags: Vec<(Tag, Digest)>,
+    /// Those of the tags that have moved.
+    pub(crate) histories: Vec<(Tag, TagHistory)>,
     /// What each manifest names.
     manifests: HashMap<Digest, Vec<Digest>>,
     /// The number of tags and digests that were read.
@@ -45,7 +48,8 @@ impl RepositoryImages {
         let prefix = table::repository_prefix(upstream, repository);
         let epoch =
             load::<Upstream>(context.rows, Table::Upstreams, &id_key(upstream.0))?.map(|upstream| upstream.epoch);
-        let mut images = Self { tags: Vec::new(), manifests: HashMap::new(), examined: 0, is_cut: false };
+        let mut images =
+            Self { tags: Vec::new(), histories: Vec::new(), manifests: HashMap::new(), examined: 0, is_cut: false };
         let rows = context.rows.scan(Table::Tags, &prefix, None, TAGS_MAX)?;
         images.examined = rows.len();
         for (key, value) in &rows {
@@ -55,6 +59,7 @@ impl RepositoryImages {
             if let Reference::Tag(tag) = entry.reference
                 && Some(row.upstream_epoch) == epoch
             {
+                images.histories.extend((row.history.len() > 1).then(|| (tag.clone(), row.history)));
                 images.tags.push((tag, row.digest));
             }
         }
@@ -78,12 +83,12 @@ impl RepositoryImages {
         Ok(images)
     }
 
-    /// The content of the tags that `selects` accepts, with its signatures.
-    pub(crate) fn content_of_tags(&self, selects: impl Fn(&Tag) -> bool) -> HashSet<Digest> {
+    /// The content of the tags that `selects` accepts and of further manifests, with its signatures.
+    pub(crate) fn content_of_images(&self, selects: impl Fn(&Tag) -> bool, manifests: &[Digest]) -> HashSet<Digest> {
         let of = |selects: &dyn Fn(&Tag) -> bool| {
             self.content(self.tags.iter().filter(|(tag, _)| selects(tag)).map(|(_, digest)| *digest), None)
         };
-        let images = of(&selects);
+        let images = &of(&selects) | &self.content(manifests.iter().copied(), None);
         &images | &of(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)))
     }
 

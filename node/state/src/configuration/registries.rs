@@ -67,7 +67,11 @@ fn check_name(others: &[Registry], name: &DisplayName) -> Result<(), ApplyError>
 
 pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Result<Outcome, ApplyError> {
     let before = context.registry(update.id)?;
+    if update.if_rules.as_ref().is_some_and(|expected| *expected != before.rules) {
+        return Err(Refusal::Changed.into());
+    }
     let mut registry = before.clone();
+    registry.rules = update.rules.clone().unwrap_or(registry.rules);
     if let Some(name) = &update.name {
         let mut others = of_group(context, registry.group)?;
         others.retain(|other| other.id != registry.id);

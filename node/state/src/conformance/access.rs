@@ -83,11 +83,10 @@ pub(super) async fn every_change_of_the_configuration_is_announced<S: MetaStore 
     };
     let mut settings = settings("a", "https://a.example");
     let deny = Rule {
-        effect: Effect::Deny,
-        image: "library/*".parse().expect("a pattern"),
         tag: Some("*-rc".parse().expect("a pattern")),
         instead: Some("library/python:3.13".parse().expect("a note")),
         reason: Some("not released".parse().expect("a note")),
+        ..Rule::new(Effect::Deny, "library/*".parse().expect("a pattern"))
     };
     settings.rules = Rules::new(vec![deny]).expect("a rule");
     let start = store.configuration(Consistency::Linearizable).await.expect("the configuration");

@@ -214,7 +214,7 @@ pub(super) async fn content_access_by_head_requires_a_download_from_the_same_reg
 
 pub(super) async fn content_is_shared_by_upstreams_that_could_download_it<S: MetaStore + Leases>(store: &S) {
     let upstream = |url: &str, account: u8, denied: &str| {
-        let rule = Rule::parse(Effect::Deny, denied, None, None, None).expect("a rule");
+        let rule = Rule::new(Effect::Deny, denied.parse().expect("a pattern"));
         let password = SealedSecret { key_id: [1; 8], nonce: [1; 12], ciphertext: vec![1; 16] };
         let credentials = Credentials {
             username: "u".into(),

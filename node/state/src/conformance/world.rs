@@ -43,11 +43,10 @@ pub fn largest_upstream(host: &str) -> UpstreamSettings {
     let text = |count: usize| "\u{1F433}".repeat(count);
     let note = || Some(text(limits::RULE_NOTE_MAX).parse().expect("a note"));
     let rule = Rule {
-        effect: Effect::Deny,
-        image: "a".repeat(limits::REPOSITORY_NAME_MAX).parse().expect("a pattern"),
         tag: Some("a".repeat(limits::TAG_MAX).parse().expect("a pattern")),
         instead: note(),
         reason: note(),
+        ..Rule::new(Effect::Deny, "a".repeat(limits::REPOSITORY_NAME_MAX).parse().expect("a pattern"))
     };
     let password = SealedSecret { key_id: [1; 8], nonce: [1; 12], ciphertext: vec![1; limits::CREDENTIAL_MAX + 16] };
     UpstreamSettings {

@@ -2,12 +2,14 @@
 //!
 //! This file has the reads of the configuration, tags, tokens, sessions and leases.
 
+mod digest_tags;
 pub mod entries;
 pub(crate) mod objects;
 mod shared_content;
 mod single;
 pub mod statistics;
 
+pub use digest_tags::digest_tags;
 pub use entries::{entries, entry, entry_counts};
 pub use objects::{objects, storage, unknown_objects};
 pub use single::counters;

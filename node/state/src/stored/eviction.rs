@@ -7,7 +7,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::object::{EvictObjects, Evicted, EvictionPosition, ProtectedImages, StoredObject};
-use roadstead_proto::configuration::registry::{Group, GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::registry::{Group, GroupId, Link, Registry, UpstreamId};
+use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
@@ -48,8 +49,11 @@ pub(crate) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
         protected.iter().filter_map(|pattern| Some((upstream.id, pattern.at(group?, upstream)?))).collect::<Vec<_>>()
     };
     let protected: Vec<_> = upstreams.iter().flat_map(patterns_at).collect();
+    let mut registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
+    registries.retain(|registry| !registry.rules.is_empty());
     let mut step = Step {
         protected: &protected,
+        registries: &registries,
         links: &links,
         repositories: HashMap::new(),
         read: 0,
@@ -110,6 +114,8 @@ fn other_user(
 struct Step<'a> {
     /// The images that are never evicted, with what each pattern means at each upstream of its owner.
     protected: &'a [(UpstreamId, ProtectedImages)],
+    /// Those with rules. Their pins and cooldowns protect images too.
+    registries: &'a [Registry],
     links: &'a [Link],
     /// Those that were examined.
     repositories: HashMap<(UpstreamId, RepositoryName), Repository>,
@@ -201,6 +207,24 @@ impl<'a> Step<'a> {
         of_upstream.map(|(_, pattern)| pattern).filter(|pattern| pattern.includes(repository)).collect()
     }
 
+    /// The rules that keep images of a repository, for each registry that uses the upstream.
+    fn rules(&self, upstream: UpstreamId, repository: &RepositoryName, now: Timestamp) -> Vec<ImageRules> {
+        let word = repository.as_str().strip_prefix("library/").and_then(|word| word.parse().ok());
+        let of_registry = |registry: &Registry| {
+            let names = [repository].into_iter().chain(word.as_ref().filter(|_| registry.official_images));
+            let rules = names.fold(ImageRules::of_all_clients(&registry.rules, now), ImageRules::with_name);
+            let is_link = |link: &Link| (link.registry, link.upstream) == (registry.id, upstream);
+            (rules.may_keep_digests() && self.links.iter().any(is_link)).then_some(rules)
+        };
+        self.registries.iter().filter_map(of_registry).collect()
+    }
+
+    /// Whether a pattern or a rule may protect images of a repository.
+    fn may_protect(&self, upstream: UpstreamId, repository: &RepositoryName, now: Timestamp) -> bool {
+        self.protected.iter().any(|(_, pattern)| pattern.includes(repository))
+            || !self.rules(upstream, repository, now).is_empty()
+    }
+
     fn has_loaded(&self, entry: &EntryRef) -> bool {
         self.repositories.contains_key(&(entry.upstream, entry.repository.clone()))
     }
@@ -213,18 +237,21 @@ impl<'a> Step<'a> {
     ) -> Result<&mut Repository, ApplyError> {
         let key = (upstream, repository.clone());
         if !self.repositories.contains_key(&key) {
-            let has_pattern = self.protected.iter().any(|(_, pattern)| pattern.includes(repository));
-            let content_max = if has_pattern { images::CONTENT_MAX } else { CONTENT_MAX };
+            let now = context.counters.now;
+            let may_protect = self.may_protect(upstream, repository, now);
+            let rules = self.rules(upstream, repository, now);
+            let content_max = if may_protect { images::CONTENT_MAX } else { CONTENT_MAX };
             let images = RepositoryImages::load(context, upstream, repository, content_max)?;
             self.read += images.examined;
             let mut protected = HashSet::new();
             let mut is_protected = false;
             let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages]| {
                 let is_protected_tag = |tag: &Tag| patterns.iter().any(|pattern| pattern.includes_tag(tag));
-                protected.extend(images.content_of_tags(is_protected_tag));
-                is_protected |= images.is_cut && !patterns.is_empty();
+                let kept: Vec<_> = rules.iter().flat_map(|rules| rules.kept_digests(&images.histories)).collect();
+                protected.extend(images.content_of_images(is_protected_tag, &kept));
+                is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
             };
-            if has_pattern {
+            if may_protect {
                 protect(&images, &self.patterns(upstream, repository));
                 for other in links::upstreams_beside(self.links, upstream) {
                     let patterns = self.patterns(other, repository);
@@ -247,7 +274,7 @@ impl<'a> Step<'a> {
         references: &[EntryRef],
     ) -> Result<bool, ApplyError> {
         for EntryRef { upstream, repository, .. } in references {
-            if !self.protected.iter().any(|(_, pattern)| pattern.includes(repository)) {
+            if !self.may_protect(*upstream, repository, context.counters.now) {
                 continue;
             }
             if self.patterns(*upstream, repository).into_iter().any(ProtectedImages::is_whole_repository) {

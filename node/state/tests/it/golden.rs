@@ -9,6 +9,7 @@ use roadstead_proto::cache::lease::{AcquireRequest, Completion, FetchedContent, 
 use roadstead_proto::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, RetiredObject, SizedObject, StoreUsage, StoredObject,
 };
+use roadstead_proto::cache::tag_history::SeenDigest;
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
 use roadstead_proto::configuration::identity_provider::{
@@ -18,7 +19,7 @@ use roadstead_proto::configuration::identity_provider::{
 use roadstead_proto::configuration::registry::{
     ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId, UpstreamId,
 };
-use roadstead_proto::configuration::rule::{Effect, Rule, Rules};
+use roadstead_proto::configuration::rule::{Effect, RegistryRules, Rule, Rules};
 use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::token::{Role, SigningKey, TokenHash, TokenUse};
 use roadstead_proto::configuration::upstream::{CredentialId, UpstreamSettings};
@@ -195,6 +196,7 @@ fn rows() {
         upstream_etag: Some("e".into()),
         gone_since: Some(Timestamp(4)),
         upstream_epoch: Epoch(5),
+        history: [SeenDigest { digest: digest(), first_seen_at: Timestamp(6) }].into_iter().collect(),
     };
     golden.add(&tag);
     let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(3), times: 4 };
@@ -318,12 +320,17 @@ fn sealed() -> SealedSecret {
 
 fn rule() -> Rule {
     Rule {
-        effect: Effect::Allow,
-        image: "a/*".parse().unwrap(),
         tag: Some("b".parse().unwrap()),
         instead: Some("c".parse().unwrap()),
         reason: Some("d".parse().unwrap()),
+        ..Rule::new(Effect::Allow, "a/*".parse().unwrap())
     }
+}
+
+fn registry_rules() -> RegistryRules {
+    let texts =
+        [format!("pin a:b to {} from 1970-01-02 until 1970-01-03 for c", digest()), "cooldown a 3d strict".to_owned()];
+    RegistryRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap()
 }
 
 fn provider() -> ProviderSettings {
@@ -422,6 +429,8 @@ fn commands_of_the_management_api() {
     let update = |description| UpdateRegistry {
         prefix: Some("ci".parse().ok()),
         official_images: Some(true),
+        rules: Some(registry_rules()),
+        if_rules: Some(RegistryRules::default()),
         id: RegistryId(1),
         name: Some("n".parse().unwrap()),
         description,

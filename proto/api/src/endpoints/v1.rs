@@ -9,10 +9,10 @@ use crate::{
     ExplanationQuery, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
     Group, GroupName, GroupQuery, GroupSpec, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery,
     ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, PurgedImage,
-    Record, Refusals, Resealed, Rule, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp,
-    Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Token, TokenSpec, Traffic, TrafficFilter,
-    TrafficQuery, UnlinkedUpstreamFields, Unused, UnusedQuery, UpstreamOrder, UpstreamSpec, Usage, UsageQuery,
-    WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
+    Record, Refusals, Resealed, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery,
+    ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Token, TokenSpec, Traffic,
+    TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, Unused, UnusedQuery, UpstreamOrder, UpstreamSpec, Usage,
+    UsageQuery, WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -78,6 +78,10 @@ pub const REPLACE_RULES: Endpoint<u64, RuleList, Vec<Rule>> =
     Endpoint::put("RU2", "/api/v1/upstreams/{id}/rules", "Replace the rules of an upstream");
 pub const TRY_RULE: Endpoint<u64, RuleTrialQuery, RuleTrial> =
     Endpoint::get("RU3", "/api/v1/upstreams/{id}/rules/trial", "Show what a rule would have refused");
+pub const CHANGE_REGISTRY_RULES: Endpoint<u64, RuleChange, Vec<Rule>> =
+    Endpoint::patch("RU4", "/api/v1/registries/{id}/rules", "Add and remove rules of a virtual registry");
+pub const TRY_REGISTRY_RULE: Endpoint<u64, RuleTrialQuery, RuleTrial> =
+    Endpoint::get("RU5", "/api/v1/registries/{id}/rules/trial", "Show which pulls a rule would have applied to");
 
 // Tokens and keys.
 

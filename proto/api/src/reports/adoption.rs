@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::usage::UsageFormat;
-use crate::{GroupName, Time};
+use crate::{Effect, GroupName, Time};
 
 /// Selects the pulls of the adoption report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -111,6 +111,8 @@ pub struct ReplaceableImage {
     pub tag: Option<String>,
     /// The image to use instead.
     pub counterpart: Counterpart,
+    /// The counterpart as a rule of this registry names it; null if the registry does not have its upstream.
+    pub replacement: Option<String>,
     /// Its pulls.
     pub pulls: u64,
     /// The requests for it that a rule refused.
@@ -149,12 +151,26 @@ pub struct PrincipalPulls {
     pub refused: u64,
     /// When it last requested the image.
     pub last_pulled_at: Time,
+    /// The rule of the registry that refuses or replaces the image for it, or else warns of it. Absent without one, and in a trial.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<AppliedRule>,
+}
+
+/// What a rule does to an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AppliedRule {
+    /// `deny`, `replace` or `warn`.
+    pub effect: Effect,
+    /// When it begins; null if it is in force.
+    pub from: Option<Time>,
+    /// The image that it answers with or recommends.
+    pub instead: Option<String>,
 }
 
 /// A rule to try on past pulls.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTrialQuery {
-    /// The rule that would be added: `allow IMAGE[:TAG]` or `deny IMAGE[:TAG]`.
+    /// The rule that would be added, as text.
     #[schemars(extend("examples" = ["deny library/python"]))]
     pub rule: String,
     /// How many days it covers, up to today. Default: 28.
@@ -162,14 +178,14 @@ pub struct RuleTrialQuery {
     pub days: Option<u64>,
 }
 
-/// The pulls that an additional rule would have refused at an upstream.
+/// The pulls that an additional rule would have refused at an upstream, or applied to at a registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTrial {
     /// How many days it covers.
     pub days: u64,
-    /// All pulls from the upstream in that time.
+    /// All pulls from the upstream or the registry in that time.
     pub upstream_pulls: u64,
-    /// The pulls that the rule would have refused.
+    /// The pulls that the rule would have refused or applied to.
     pub pulls: u64,
     /// How many principals made them.
     pub principals: u64,
@@ -199,3 +215,29 @@ pub struct DeniedImage {
     #[serde(flatten)]
     pub by: PrincipalPulls,
 }
+
+impl RuleTrial {
+    /// The result in one sentence, without its full stop. `counted` formats a number with its noun.
+    pub fn summary(&self, effect: Effect, counted: impl Fn(u64, &str) -> String) -> String {
+        let verb = match effect {
+            Effect::Deny => "refused",
+            Effect::Replace => "replaced the image in",
+            Effect::Warn => "warned in",
+            Effect::Allow | Effect::Pin | Effect::Cooldown | Effect::Release => "applied to",
+        };
+        let period = format!("in the last {}", counted(self.days, "day"));
+        let (accounts, teams) = (counted(self.principals, "account"), counted(self.teams, "team"));
+        match (self.principals, self.pulls) {
+            (0, _) => {
+                format!("It would have {verb} no pull {period}, of {} in all", counted(self.upstream_pulls, "pull"))
+            }
+            (_, 0) => format!(
+                "It would have applied to {accounts} that asked for these images {period} without downloading them"
+            ),
+            _ => format!("It would have {verb} {} of {accounts} in {teams} {period}", counted(self.pulls, "pull")),
+        }
+    }
+}
+
+/// Belongs to every rule that denies.
+pub const MIRRORS_GO_PAST: &str = "Clients that use Roadstead as a mirror go past a refusal, and pull from the original registry. A replacement reaches them too.";

@@ -72,6 +72,12 @@ pub struct PullLine {
     pub reference: String,
     /// The digest in the response.
     pub digest: Option<String>,
+    /// The image that the client named, if a rule has replaced it with `image`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested: Option<String>,
+    /// The text of the `Warning` header, by which a rule has told the client something about the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// The upstream of the content.
     pub upstream_id: Option<u64>,
     /// The name of the upstream.
@@ -103,7 +109,7 @@ pub struct ChangeLine {
     pub object: ObjectLine,
     /// The names of the given fields.
     pub fields: Vec<String>,
-    /// The rules of an upstream or of GitLab that the change adds and removes. Absent if there are none.
+    /// The rules of a registry, an upstream or GitLab that the change adds and removes. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<RuleChanges>,
     /// `ok`, or the reason of the failure.

@@ -12,15 +12,17 @@ pub struct Explanation {
     pub registry_id: u64,
     /// The image, as given in the request.
     pub image: String,
-    /// The repository name.
+    /// The repository that a pull gets. After a replacement, it is not the requested one.
     pub repository: String,
     /// The tag or digest.
     pub reference: String,
+    #[serde(flatten)]
+    pub by_rules: RuleOutcome,
     /// What would happen, up to the first request to an upstream.
     pub steps: Vec<Step>,
     /// Why the rules deny the pull; null if they allow an upstream.
     pub refused: Option<String>,
-    /// The digest of the manifest; null if unknown.
+    /// The digest of the manifest that a pull gets; null if unknown.
     pub digest: Option<String>,
     /// The size of the manifest in bytes; null if unknown.
     pub size: Option<u64>,
@@ -52,6 +54,31 @@ pub struct Explanation {
     pub last_failure: Option<Story>,
     /// Who deleted the image from the cache in the past 24 hours, if it is still absent; null below the maintainer role.
     pub deletion: Option<Deletion>,
+}
+
+/// What the rules of the registry do to a pull.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RuleOutcome {
+    /// The requested image, if a rule replaces it.
+    pub replaces: Option<String>,
+    /// The pin or the cooldown that applies to the tag; null without one.
+    pub selected_by: Option<DecidingRule>,
+    /// The text of the `Warning` header; null without one.
+    pub warning: Option<String>,
+    /// The digests that the tag has pointed to, the current one first; at most 50.
+    pub history: Vec<TagDigest>,
+}
+
+/// A digest that a tag has pointed to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TagDigest {
+    /// The digest of the manifest.
+    pub digest: String,
+    /// When Roadstead first saw the tag point to it.
+    pub first_seen_at: Time,
+    /// When its cooldown ends; null if it is not held.
+    pub held_until: Option<Time>,
 }
 
 /// The deletion of an image from the cache.
@@ -157,6 +184,9 @@ pub struct ExplanationQuery {
     /// The image as for `docker pull`: `[host/]repository[:tag][@digest]`. Default tag: `latest`.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub image: String,
+    /// The team or project whose rules apply, such as `shop`, `shop/checkout`, `token:ci` or `anonymous`. Default: the caller's.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub team: Option<String>,
 }
 
 /// The pulls to look for.

@@ -1,6 +1,7 @@
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{self as domain, RegistryId};
+use roadstead_proto::configuration::rule::RegistryRules;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
 use roadstead_proto::text::shell_word;
@@ -8,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::rule::Rule;
 use crate::Time;
 use crate::schema::LINE;
 use crate::spec::{self, FieldError, Spec};
@@ -53,6 +55,8 @@ pub struct FullRegistry {
     pub prefix: Option<String>,
     /// Whether a name of one word that no upstream has means `library/…` at Docker Hub.
     pub official_images: bool,
+    /// Its own rules. Its upstreams may have further ones.
+    pub rules: Vec<Rule>,
     /// The path between host and repository name in an image reference.
     pub pull_prefix: String,
     /// The registries that it mirrors, as named in `?ns=`.
@@ -94,6 +98,8 @@ pub struct FullRegistryFields {
     pub prefix: Option<String>,
     /// Whether a name of one word that no upstream has means `library/…` at Docker Hub. That hides a missing hardened image.
     pub official_images: Option<bool>,
+    /// At most 128 rules that deny, replace, pin or hold images, or warn of them. The most specific one that matches decides.
+    pub rules: Option<Vec<Rule>>,
     /// Confirms that clients without a token may pull from upstreams of other groups, if the registry uses any. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_shared_upstreams: Option<bool>,
@@ -103,6 +109,10 @@ impl FullRegistryFields {
     /// `Some(None)` if the prefix is to follow from the name.
     pub fn parsed_prefix(&self) -> Result<Option<Option<Prefix>>, FieldError> {
         self.prefix.as_deref().map(Prefix::optional).transpose().map_err(spec::invalid("prefix"))
+    }
+
+    pub fn parsed_rules(&self) -> Result<Option<RegistryRules>, FieldError> {
+        self.rules.as_deref().map(Rule::parse_for_registry).transpose().map_err(spec::invalid("rules"))
     }
 }
 
@@ -136,6 +146,7 @@ impl Spec for RegistrySpec {
             "anonymous_pull": self.access.anonymous_pull.unwrap_or_default(),
             "prefix": self.access.parsed_prefix()?.flatten().as_ref().map(Prefix::as_str),
             "official_images": self.access.official_images.unwrap_or_default(),
+            "rules": Rule::of_registry(&self.access.parsed_rules()?.unwrap_or_default()),
         }))
     }
 }

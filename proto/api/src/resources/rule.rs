@@ -7,29 +7,68 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
-/// A rule that allows or denies images.
+/// A rule of a registry or an upstream. An upstream only allows or denies, for all clients and without dates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rule {
-    /// Whether it allows or denies.
+    /// What it does.
     pub effect: Effect,
     /// A pattern of repository names, such as `library/*`; `**` also matches slashes.
     pub image: String,
     /// A pattern of tags; null matches all tags and digests.
     pub tag: Option<String>,
-    /// The image to use instead; shown when a pull is denied.
+    /// The image to use instead. With `replace`, clients get it; otherwise they are told about it.
     pub instead: Option<String>,
-    /// The reason; shown when a pull is denied.
+    /// The reason; shown with a refusal or a warning.
     pub reason: Option<String>,
+    /// Patterns of the teams or projects that it applies to, such as `shop`, `data/etl/**`, `token:ci` or `anonymous`. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub teams: Option<Vec<String>>,
+    /// A date or a time in UTC, such as `2027-01-15`. Before it, the rule only warns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// A date or a time in UTC at which the rule ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// The digest for `pin` and `release`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// For `cooldown`: how long a new digest is held, such as `3d`; at most `30d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay: Option<String>,
+    /// For `cooldown`: whether the first digest of a tag, and digests without a tag, are held too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strict: Option<bool>,
 }
 
 names! {
     /// The effect of a rule.
     Effect from domain::Effect {
-        /// Allows pulls.
+        /// Allows pulls. At a registry, it is an exception to other rules.
         Allow = "allow",
         /// Denies pulls.
         Deny = "deny",
+        /// Serves the image with a warning.
+        Warn = "warn",
+        /// Answers a tag with the image `instead`.
+        Replace = "replace",
+        /// Answers a tag with `digest`.
+        Pin = "pin",
+        /// Answers a tag with the newest digest that has been known for `delay`.
+        Cooldown = "cooldown",
+        /// Ends the cooldown of `digest`.
+        Release = "release",
     }
+}
+
+/// Changes some rules of a registry in one step, and keeps the others.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RuleChange {
+    /// Rules to add. Each takes the place of a rule that decides the same for the same teams from the same time.
+    #[serde(default)]
+    pub add: Vec<Rule>,
+    /// Rules to remove, as text: `deny library/python for shop`.
+    #[serde(default)]
+    pub remove: Vec<String>,
 }
 
 /// All rules of an upstream.
@@ -50,6 +89,12 @@ impl From<&domain::Rule> for Rule {
             tag: rule.tag.as_ref().map(|tag| tag.as_str().to_owned()),
             instead: rule.instead.as_ref().map(ToString::to_string),
             reason: rule.reason.as_ref().map(ToString::to_string),
+            teams: (!rule.teams.is_empty()).then(|| rule.teams.iter().map(|team| team.as_str().to_owned()).collect()),
+            from: rule.from.map(domain::time_text),
+            until: rule.until.map(domain::time_text),
+            digest: rule.digest.as_ref().map(ToString::to_string),
+            delay: rule.delay.map(domain::duration_text),
+            strict: rule.strict.then_some(true),
         }
     }
 }
@@ -60,24 +105,52 @@ impl Rule {
         rules.as_slice().iter().map(Self::from).collect()
     }
 
+    /// All rules of a registry, in order.
+    pub fn of_registry(rules: &domain::RegistryRules) -> Vec<Self> {
+        rules.to_vec().iter().map(Self::from).collect()
+    }
+
     /// Validates the rules of an upstream.
     ///
     /// # Errors
     /// The reason, such as `are more than 50` or `rule 2: image can't be blank`.
-    pub fn parse(rules: &[Self]) -> Result<domain::Rules, String> {
-        // The number is checked first, so that a list that is too long is not parsed.
-        if rules.len() > limits::RULES_MAX {
-            return Err(domain::TooManyRules.to_string());
-        }
-        let parse =
-            |(number, rule): (usize, &Self)| rule.to_domain().map_err(|reason| format!("rule {number}: {reason}"));
-        let parsed = (1..).zip(rules).map(parse).collect::<Result<_, _>>()?;
-        domain::Rules::new(parsed).map_err(|error| error.to_string())
+    pub fn parse(rules: &[Self]) -> Result<domain::Rules, domain::RulesError> {
+        domain::Rules::new(Self::parse_each(rules, limits::RULES_MAX)?)
     }
 
-    fn to_domain(&self) -> Result<domain::Rule, String> {
-        let [tag, instead, reason] = [&self.tag, &self.instead, &self.reason].map(Option::as_deref);
-        domain::Rule::parse(self.effect.into(), &self.image, tag, instead, reason)
+    /// The same for a registry.
+    pub fn parse_for_registry(rules: &[Self]) -> Result<domain::RegistryRules, domain::RulesError> {
+        domain::RegistryRules::new(Self::parse_each(rules, limits::REGISTRY_RULES_MAX)?)
+    }
+
+    fn parse_each(rules: &[Self], most: usize) -> Result<Vec<domain::Rule>, domain::RulesError> {
+        // The number is checked first, so that a list that is too long is not parsed.
+        if rules.len() > most {
+            return Err(domain::RulesError::TooMany(most));
+        }
+        let parse =
+            |(number, rule): (usize, &Self)| rule.to_domain().map_err(|why| domain::RulesError::Rule(number, why));
+        (1..).zip(rules).map(parse).collect()
+    }
+
+    /// Validates the rule. The error begins with the name of a field.
+    pub fn to_domain(&self) -> Result<domain::Rule, String> {
+        let texts = [&self.tag, &self.instead, &self.reason, &self.from, &self.until, &self.digest, &self.delay];
+        let [tag, instead, reason, from, until, digest, delay] = texts.map(|text| text.as_deref().unwrap_or_default());
+        let teams = self.teams.iter().flatten().map(String::as_str).collect();
+        let strict = self.strict.unwrap_or_default();
+        let fields =
+            domain::RuleFields { image: &self.image, tag, instead, reason, teams, from, until, digest, delay, strict };
+        domain::Rule::parse(self.effect.into(), &fields)
+    }
+
+    /// Whether it is a pin or a release that `declared` has no rule for. These are made by hand during an incident, so the next run of
+    /// `apply` or Terraform must not undo them.
+    pub fn is_manual_beside(&self, declared: &[Self]) -> bool {
+        let Some(rule) = self.to_domain().ok().filter(|_| matches!(self.effect, Effect::Pin | Effect::Release)) else {
+            return false;
+        };
+        declared.iter().all(|other| other.to_domain().is_ok_and(|other| !other.has_subject_of(&rule)))
     }
 }
 
@@ -90,3 +163,6 @@ impl fmt::Display for Rule {
         }
     }
 }
+
+/// Precedes the text of a rule of a registry in the counts of refusals.
+pub const REFUSED_BY_REGISTRY: &str = "of the registry: ";

@@ -17,6 +17,7 @@ use crate::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, Retired, RetiredObject, StorageQuery, StorageView, StoreUsage,
     StoredObject,
 };
+use crate::cache::tag_history::{DigestTagsQuery, SeenDigest};
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use crate::configuration::registry::{
@@ -140,7 +141,7 @@ proptest! {
         let group = GroupId(b);
         let routing = Revision(c);
         let new = Registry::new(id, group, name, routing, created_at);
-        assert_round_trip(&Registry { description, anonymous_pull, warm_up, updated_at, prefix: "ci".parse().ok(), ..new });
+        assert_round_trip(&Registry { description, anonymous_pull, warm_up, updated_at, prefix: "ci".parse().ok(), rules: registry_rules(), ..new });
         assert_round_trip(&Upstream { id: UpstreamId(a), group, settings, epoch: Epoch(d), created_at, updated_at });
         let PutToken { name, hash, group, role, expires_at } = token;
         assert_round_trip(&Token { id: TokenId(a), name, hash, group, role, created_at, expires_at });
@@ -181,7 +182,8 @@ proptest! {
         assert_round_trip(&ContentAccess { size, media_type, kind, sha1, created_at, create_revision, upstream_epoch });
         let checked_at = Timestamp(size);
         let upstream_etag = etag.clone();
-        let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch };
+        let history = [SeenDigest { digest, first_seen_at: created_at }].into_iter().collect();
+        let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history };
         assert_round_trip(&row);
         let tag = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(7), kind: Changed::Tag(tag, Box::new(row)) }));
@@ -224,6 +226,8 @@ proptest! {
             queries.push(Query::Tag(TagKey { registry, repository: repository.clone(), tag: tag.clone() }));
             queries.push(Query::IsSignedOut { owner: repository.to_string(), ends_at: Timestamp(upstream.0) });
             queries.push(Query::FetchedFrom { upstream, repository: repository.clone() });
+            let (upstreams, digest) = (vec![upstream], crate::image::digest::Digest::sha256(b""));
+            queries.push(Query::DigestTags(DigestTagsQuery { upstreams, repository: repository.clone(), digest }));
             queries.push(Query::TagEntry { upstream, repository, tag });
         }
         for (query, consistency) in queries.into_iter().zip([Consistency::Local, Consistency::Linearizable].into_iter().cycle()) {

@@ -23,7 +23,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::configuration::rule::{Effect, OwnedImages, Rule, Rules};
+use crate::configuration::rule::{Effect, OwnedImages, RegistryRules, Rule, Rules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{
@@ -235,16 +235,25 @@ pub(super) fn cleanup() -> impl Strategy<Value = CleanupSettings> {
     })
 }
 
+/// One rule of each effect, with every field.
+pub(super) fn registry_rules() -> RegistryRules {
+    let digest = Digest::sha256(b"");
+    let texts = format!(
+        "allow a; deny b:1; warn c from 2027-01-15 until 2027-02-01 for d, e; replace f with g; pin h:1 to {digest}; \
+         cooldown i 3d strict; release j@{digest}"
+    );
+    RegistryRules::new(texts.split(';').map(|text| text.parse().expect("a rule")).collect()).expect("valid rules")
+}
+
 pub(super) fn rules() -> impl Strategy<Value = Rules> {
     let note = || option::of("[!-~]{1,9}".prop_map(|text| text.parse().expect("a note")));
     let tag = option::of("[a-zA-Z0-9._-]{1,5}[*]{0,2}".prop_map(|text| text.parse().expect("a pattern")));
     let rule = (any::<bool>(), "[a-z]{1,4}/[a-z*]{1,2}", tag, note(), note()).prop_map(
         |(allow, image, tag, instead, reason)| Rule {
-            effect: if allow { Effect::Allow } else { Effect::Deny },
-            image: image.parse().expect("a pattern"),
             tag,
             instead,
             reason,
+            ..Rule::new(if allow { Effect::Allow } else { Effect::Deny }, image.parse().expect("a pattern"))
         },
     );
     vec(rule, 0..4).prop_map(|rules| Rules::new(rules).expect("a valid number of rules"))
@@ -384,6 +393,8 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
                 id: RegistryId(id),
                 prefix,
                 official_images: anonymous_pull,
+                rules: anonymous_pull.map(|_| registry_rules()),
+                if_rules: anonymous_pull.map(|_| RegistryRules::default()),
                 name,
                 description,
                 anonymous_pull,

@@ -23,6 +23,9 @@ type AnswerPromise = Promise<fn(&Case<'_>) -> Option<bool>>;
 
 const NAMES: &str = "Rules, `owns` and groups hold for every form of a name.";
 
+const RULES: &str = "A rule that refuses or replaces a name comes first, then a pin, then a cooldown.";
+const WARNINGS: &str = "Until its date, a rule only warns";
+
 /// Describes the first violation of each promise. `tolerance` is added to all promised times: it is how long the work of
 /// a gateway may take, and a change until it has reached all gateways.
 pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
@@ -40,6 +43,10 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
     }
     let forbidden = history.named_pulls.iter().find(|pull| !pull.is_allowed());
     violations.extend(forbidden.map(|pull| format!("names: {pull:?}\n  \"{NAMES}\"")));
+    let wrong = history.ruled_pulls.iter().find(|pull| !pull.is_as_promised(tolerance));
+    violations.extend(wrong.map(|pull| format!("rules: {pull}\n  \"{RULES}\"")));
+    let silent = history.ruled_pulls.iter().find(|pull| !pull.is_warned(tolerance));
+    violations.extend(silent.map(|pull| format!("warnings: {pull}\n  \"{WARNINGS}\"")));
     violations
 }
 
@@ -63,11 +70,14 @@ mod tests {
         let pages = [
             include_str!("../../../../docs/operators/upstreams.md"),
             include_str!("../../../../docs/operators/serve.md"),
+            include_str!("../../../../docs/operators/rules.md"),
             include_str!("../../../../README.md"),
         ];
         let text = pages.concat().split_whitespace().collect::<Vec<_>>().join(" ");
         let of_answers = safety::PROMISES.iter().chain(availability::PROMISES).map(|promise| promise.quote);
-        let quotes = of_answers.chain(upstream_requests::PROMISES.iter().map(|promise| promise.quote)).chain([NAMES]);
+        let quotes = of_answers
+            .chain(upstream_requests::PROMISES.iter().map(|promise| promise.quote))
+            .chain([NAMES, RULES, WARNINGS]);
         let missing: Vec<_> = quotes.flat_map(|quote| quote.split(" … ")).filter(|part| !text.contains(part)).collect();
         assert!(missing.is_empty(), "change the model together with the documentation: {missing:#?}");
     }

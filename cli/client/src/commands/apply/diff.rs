@@ -40,8 +40,9 @@ impl ObjectDiff {
         (!self.lines.is_empty()).then_some(Step { action, lines: self.lines })
     }
 
-    /// Lists the rules that are added, removed, changed and moved.
-    fn rules(&mut self, current: &[Rule], desired: &[Rule]) {
+    /// Lists the rules that are added, removed, changed and moved. Returns whether there are any.
+    pub(super) fn rules(&mut self, current: &[Rule], desired: &[Rule]) -> bool {
+        let lines = self.lines.len();
         let mut left: Vec<(usize, &Rule)> = current.iter().enumerate().collect();
         let mut last = None;
         for (index, rule) in desired.iter().enumerate() {
@@ -69,6 +70,7 @@ impl ObjectDiff {
         for (_, rule) in left {
             self.add(&format!("rule - {}", shown(&rule.to_string())));
         }
+        self.lines.len() > lines
     }
 }
 
@@ -88,7 +90,7 @@ pub(super) fn settings(desired: &UpstreamSpec, current: &FullUpstream, differenc
             continue;
         }
         match &desired.rules {
-            Some(rules) if field.name == "rules" => difference.rules(&current.rules, rules),
+            Some(rules) if field.name == "rules" => _ = difference.rules(&current.rules, rules),
             _ => difference.add(&format!("{} {} -> {}", field.key(), described(field, &old), described(field, new))),
         }
         changed.insert(field.name.clone(), new.clone());

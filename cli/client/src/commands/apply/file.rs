@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use roadstead_api::schema::without_unknown_keys;
 use roadstead_api::spec::{self, Spec as _};
-use roadstead_api::{ConnectionFields, FullRegistryFields, RegistryFields, RegistrySpec, UpstreamSpec};
+use roadstead_api::{ConnectionFields, FullRegistryFields, RegistryFields, RegistrySpec, Rule, UpstreamSpec};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_cli_common::upstream_table::UpstreamTable;
 use roadstead_proto::configuration::secret::Secret;
@@ -36,6 +37,8 @@ struct RegistryTable {
     anonymous_pull: Option<bool>,
     prefix: Option<String>,
     official_images: Option<bool>,
+    #[serde(default, deserialize_with = "without_unknown_keys")]
+    rules: Option<Vec<Rule>>,
     upstreams: Option<Vec<UpstreamEntry>>,
 }
 
@@ -142,12 +145,13 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
 }
 
 fn registry(table: RegistryTable) -> Result<Registry, String> {
-    let RegistryTable { group, name, description, anonymous_pull, prefix, official_images, upstreams } = table;
-    let settings = RegistrySpec {
+    let RegistryTable { group, name, description, anonymous_pull, prefix, official_images, rules, upstreams } = table;
+    let mut settings = RegistrySpec {
         common: RegistryFields { name: Some(name.clone()), description },
-        access: FullRegistryFields { anonymous_pull, prefix, official_images, open_shared_upstreams: None },
+        access: FullRegistryFields { anonymous_pull, prefix, official_images, rules, open_shared_upstreams: None },
     };
     settings.stored().map_err(|error| format!("registry `{}`: {error}", shown(&name)))?;
+    settings.access.rules = settings.access.parsed_rules().ok().flatten().as_ref().map(Rule::of_registry);
     let group = group.unwrap_or_else(|| GROUP.to_owned());
     let named = |entry| match entry {
         UpstreamEntry::Name(name) => UpstreamName { group: group.clone(), name },

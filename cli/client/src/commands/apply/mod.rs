@@ -42,6 +42,7 @@ Prints a line for each difference: + for created, ~ for changed, - for removed. 
   [[registry]]
   name = \"ci\"
   upstreams = [\"hub\"]
+  rules = [{ effect = \"cooldown\", image = \"**\", delay = \"3d\" }]
 
 `roadstead export` prints the current state as such a file. The server never returns passwords, so they cannot be compared: one is
 sent with a new upstream, a new user name or a new url, and with --rotate-passwords.";

@@ -164,7 +164,13 @@ impl Planner<'_> {
                     String::clone,
                 ),
             };
-            let FullRegistryFields { anonymous_pull, prefix, official_images, .. } = &desired.settings.access;
+            let FullRegistryFields { anonymous_pull, prefix, official_images, rules, .. } = &desired.settings.access;
+            let rules = rules.as_ref().map(|declared| {
+                let manual =
+                    current.rules.iter().filter(|rule| !self.permission.prune && rule.is_manual_beside(declared));
+                declared.iter().chain(manual).cloned().collect::<Vec<_>>()
+            });
+            let rules = rules.filter(|rules| difference.rules(&current.rules, rules));
             let mut further = FullRegistryFields {
                 anonymous_pull: difference.field(
                     "anonymous_pull",
@@ -184,6 +190,7 @@ impl Planner<'_> {
                     official_images.as_ref(),
                     bool::to_string,
                 ),
+                rules,
                 open_shared_upstreams: None,
             };
             if further.anonymous_pull == Some(true) {

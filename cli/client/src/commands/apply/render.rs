@@ -63,9 +63,7 @@ fn upstream(text: &mut String, upstream: &FullUpstream, group: &str) {
         let value = match written_value(field, &reported[&field.name]) {
             Value::String(pem) if field.name == "ca" && pem.is_empty() => continue,
             Value::String(pem) if field.name == "ca" => format!("'''\n{pem}'''"),
-            Value::Array(rules) if field.name == "rules" && !rules.is_empty() => {
-                format!("[\n{}]", upstream.rules.iter().map(|one| format!("  {},\n", rule(one))).collect::<String>())
-            }
+            _ if field.name == "rules" => rules(&upstream.rules),
             value => inline(&value),
         };
         let _ = writeln!(text, "{} = {value}", field.key());
@@ -89,6 +87,12 @@ fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], gr
     line(text, "prefix", registry.prefix.as_deref().unwrap_or_default());
     let _ = writeln!(text, "official_images = {}", registry.official_images);
     let _ = writeln!(text, "upstreams = [{}]", upstreams.join(", "));
+    let _ = writeln!(text, "rules = {}", rules(&registry.rules));
+}
+
+fn rules(rules: &[Rule]) -> String {
+    let lines: String = rules.iter().map(|one| format!("  {},\n", rule(one))).collect();
+    if lines.is_empty() { "[]".to_owned() } else { format!("[\n{lines}]") }
 }
 
 /// An inline table with the fields that are set. No field of a rule has several lines.

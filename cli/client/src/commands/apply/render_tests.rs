@@ -27,11 +27,10 @@ fn any_actual() -> impl Strategy<Value = ServerState> {
                         on_not_found: if next { OnNotFound::Gone } else { OnNotFound::Stale },
                         rules: vec![Rule {
                             effect: if next { Effect::Allow } else { Effect::Deny },
-                            image: "library/**".to_owned(),
                             tag: next.then(|| "3.*".to_owned()),
-                            instead: None,
                             // One line, as the server requires.
                             reason: Some(format!("r{}", description.replace(char::is_control, ""))),
+                            ..Rule::from(&"deny library/**".parse().unwrap())
                         }],
                         owns: if next { vec!["platform/**".to_owned()] } else { vec![] },
                         hardened: next,
@@ -150,6 +149,7 @@ anonymous_pull = false
 prefix = \"\"
 official_images = false
 upstreams = [\"hub\"]
+rules = []
 ";
     assert_eq!(file(&actual, Some(1)).unwrap().strip_prefix(HEAD).unwrap(), expected);
     assert_eq!(file(&actual, Some(2)).unwrap(), HEAD);

@@ -181,7 +181,7 @@ async fn delete_image(
     // All are found first: registries share upstreams, and a deletion can change what the name means.
     let mut places = BTreeSet::new();
     for registry in names.registries.iter().filter(|registry| image.registry.is_none_or(|id| id.0 == registry.id())) {
-        let query = ExplanationQuery { registry_id: registry.id(), image: image.to_string() };
+        let query = ExplanationQuery { registry_id: registry.id(), image: image.to_string(), team: None };
         let explained = match api.call(&action, v1::EXPLAIN.fields(&query)).await {
             // No upstream of this registry serves the host.
             Err(ApiError::Refused { .. }) => continue,

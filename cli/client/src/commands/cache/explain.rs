@@ -31,7 +31,9 @@ pub(crate) fn text(explained: &Explanation, names: &Names) -> String {
         let _ = writeln!(text, "{name:<12}{value}");
     };
     line("registry", names.registry(explained.registry_id));
+    explained.by_rules.replaces.iter().for_each(|requested| line("replaces", cell(requested)));
     line("digest", optional(explained.digest.as_ref()));
+    explained.by_rules.warning.iter().for_each(|warning| line("warning", cell(warning)));
     if let Some(media_type) = &explained.media_type {
         let size = explained.size.map_or_else(|| UNKNOWN.to_owned(), size);
         line("manifest", format!("{}, {size}", cell(media_type)));

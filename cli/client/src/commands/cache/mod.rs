@@ -65,6 +65,9 @@ pub enum Command {
         /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
         #[arg(long, value_name = "REGISTRY")]
         registry: Option<String>,
+        /// The team or project whose rules apply, such as shop [default: that of the token]
+        #[arg(long, value_name = "TEAM")]
+        team: Option<String>,
     },
 }
 
@@ -82,10 +85,10 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
             CommandOutput::new(space(&storage, &names), storage.into_json()).and(&shared_upstreams::note(api).await?)
         }
-        Command::Explain { image, registry } => {
+        Command::Explain { image, registry, team } => {
             let (registry, names) = ImageNames::load(api).await?.in_registry(registry, &[image.join(" ")]).await?;
             let image = &names[0];
-            let query = ExplanationQuery { registry_id: registry.id(), image: image.to_owned() };
+            let query = ExplanationQuery { registry_id: registry.id(), image: image.to_owned(), team };
             let explanation = api.call(format!("explain {image}"), v1::EXPLAIN.fields(&query)).await?;
             let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
             CommandOutput::new(explain::text(&explanation, &names), explanation.into_json())

@@ -16,7 +16,9 @@ pub(crate) const LONG_ABOUT: &str = "\
 Show or replace the rules that allow or deny images of an upstream.
 
 A rule is `allow IMAGE[:TAG]` or `deny IMAGE[:TAG]`. In both patterns, * matches any characters except for slashes, and ** matches
-any characters. The most specific rule that matches decides. If there is an `allow` rule, images that no rule matches are denied.";
+any characters. The most specific rule that matches decides. If there is an `allow` rule, images that no rule matches are denied.
+
+`roadstead rule` has the rules of a registry, which can also name teams and dates, and replace images.";
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,7 +60,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Rule>, RuleError> {
 
 /// Validates rules and returns them as the server will show them.
 fn checked(rules: &[Rule]) -> Result<Vec<Rule>, String> {
-    Ok(Rule::list(&Rule::parse(rules)?))
+    Ok(Rule::list(&Rule::parse(rules).map_err(|error| error.to_string())?))
 }
 
 pub(crate) fn output(rules: Received<Vec<Rule>>) -> CommandOutput {

@@ -55,7 +55,9 @@ async fn pulled(
         let found = call.services.audit_reader.read(call.caller.group, &query).await.map_err(read_error)?;
         // A client that is refused by its mirror pulls from elsewhere.
         pulled = found.records.iter().any(|record| {
-            matches!(&record.body, RecordBody::Pull(pull) if repositories.iter().any(|name| pull.image == name.as_str()) && pull.status < 400)
+            let RecordBody::Pull(pull) = &record.body else { return false };
+            let requested = pull.requested.as_deref().and_then(|name| name.split([':', '@']).next());
+            pull.status < 400 && repositories.iter().any(|name| requested.unwrap_or(&pull.image) == name.as_str())
         });
     }
     let session = &call.services.session;

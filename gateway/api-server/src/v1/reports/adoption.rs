@@ -1,4 +1,4 @@
-//! Reports on past pulls: the adoption of hardened images (AD1), and what a rule would have refused (RU3).
+//! Reports on past pulls: the adoption of hardened images (AD1), and the trial of a rule (RU3, RU5).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +16,7 @@ use roadstead_proto::records::statistics::{Series, StatisticsQuery};
 use super::usage::quoted;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::rule_trial::RuleTrialReport;
+use crate::adoption::rules;
 use crate::adoption::weeks::{self, WEEK_DAYS, WeekOfPulls};
 use crate::call::ReportCall;
 use crate::error::ApiError;
@@ -30,7 +31,11 @@ const WEEKS_MAX: u32 = 53;
 const QUERIES_AT_ONCE: usize = 4;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::TRY_RULE, try_rule), Route::with(v1::SHOW_ADOPTION, show)]
+    vec![
+        Route::with(v1::TRY_RULE, try_rule),
+        Route::with(v1::TRY_REGISTRY_RULE, try_registry_rule),
+        Route::with(v1::SHOW_ADOPTION, show),
+    ]
 }
 
 async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError> {
@@ -76,7 +81,8 @@ async fn count(
         rows_read += week.pulls.len();
         report.add_refused(position, week).await;
     }
-    let adoption = report.finish();
+    let mut adoption = report.finish();
+    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now());
     let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
     let rows = principals + (1 + adoption.teams.len()) * adoption.weeks.len();
     Ok(Count { is_provisional: adoption.unchecked_images > 0, result: Arc::new(adoption), rows_read, rows })
@@ -87,7 +93,7 @@ async fn try_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiE
     let upstream = call.upstream(&configuration, call.id())?;
     let rule: Rule = query.rule.parse().map_err(|error| ApiError::field("rule", error))?;
     let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
-    let mut report = RuleTrialReport::new(&upstream, rule).map_err(|error| ApiError::field("rules", error))?;
+    let report = RuleTrialReport::new(&upstream, rule).map_err(|error| ApiError::field("rules", error))?;
     let group = (call.caller.role != Role::Admin).then_some(upstream.group);
     let is_of_other_group = |id| {
         configuration
@@ -97,12 +103,31 @@ async fn try_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiE
     };
     let has_other_groups =
         configuration.links.iter().any(|link| link.upstream == upstream.id && is_of_other_group(link.registry));
+    Reply::json(&with_pulls(&call, report, group, None, days).await?.finish(days, has_other_groups))
+}
+
+async fn try_registry_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
+    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let rule: Rule = query.rule.parse().map_err(|error| ApiError::field("rule", error))?;
+    let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
+    let report = RuleTrialReport::of_registry(&registry, rule, call.common.clock.now());
+    let report = report.map_err(|error| ApiError::field("rules", error))?;
+    Reply::json(&with_pulls(&call, report, Some(registry.group), Some(registry.id), days).await?.finish(days, false))
+}
+
+async fn with_pulls(
+    call: &ReportCall,
+    mut report: RuleTrialReport,
+    group: Option<GroupId>,
+    registry: Option<RegistryId>,
+    days: u32,
+) -> Result<RuleTrialReport, ApiError> {
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    let mut weeks = read_weeks(&call, Series::Images, group, None, days).await;
+    let mut weeks = read_weeks(call, Series::Images, group, registry, days).await;
     while let Some(week) = weeks.next().await {
         report.add(week?);
     }
-    Reply::json(&report.finish(days, has_other_groups))
+    Ok(report)
 }
 
 fn within(name: &'static str, number: Option<u64>, default: u32, most: u32) -> Result<u32, ApiError> {
@@ -140,7 +165,7 @@ pub(super) async fn read_weeks(
 
 fn csv(adoption: &Adoption) -> String {
     let mut text = "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,principal,pulls,\
-                    last_pulled_at,refused,registry_id,counterpart_is_newer\r\n"
+                    last_pulled_at,refused,registry_id,counterpart_is_newer,rule,rule_from\r\n"
         .to_owned();
     for image in &adoption.images {
         for one in &image.principals {
@@ -160,6 +185,8 @@ fn csv(adoption: &Adoption) -> String {
                 one.refused.to_string(),
                 image.registry_id.to_string(),
                 image.counterpart.is_newer.to_string(),
+                one.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
+                one.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
             ];
             text.push_str(&fields.join(","));
             text.push_str("\r\n");

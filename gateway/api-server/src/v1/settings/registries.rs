@@ -1,7 +1,9 @@
 //! Virtual registries with the settings that the contract does not have: VR1 to VR5.
 
 use roadstead_access::authorization;
-use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, UpstreamOrder, v1};
+use roadstead_api::{
+    FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, Rule, RuleChanges, UpstreamOrder, v1,
+};
 use roadstead_base::oci::mirror_namespace::by_namespace;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
@@ -35,6 +37,7 @@ fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry)
         pull_prefix: registry.pull_prefix(),
         prefix: registry.chosen_prefix.as_ref().map(Prefix::to_string),
         official_images: registry.official_images,
+        rules: Rule::of_registry(&registry.rules),
         mirrors: mirrors(configuration, registry),
         default_mirror: call.services.mirror_registry == Some(registry.id),
     }
@@ -72,13 +75,18 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
     if let Some(new) = prefix.as_ref().filter(|new| **new != registry.chosen_prefix) {
         check_prefix(&call, new.as_ref())?;
     }
+    let rules = fields.parsed_rules()?;
+    let changes = rules
+        .as_ref()
+        .and_then(|rules| RuleChanges::between(&registry.rules.to_vec(), &rules.to_vec(), ToString::to_string));
     let command = Command::UpdateRegistry(UpdateRegistry {
+        rules,
         anonymous_pull,
         prefix,
         official_images,
         ..UpdateRegistry::of(registry.id)
     });
-    let (_, configuration) = call.change_openly(command, open_shared_upstreams.unwrap_or_default()).await?;
+    let (_, configuration) = call.propose(command, open_shared_upstreams.unwrap_or_default(), changes).await?;
     let registry = call.registry(&configuration, registry.id.0)?;
     Reply::json(&full(&call, &configuration, &registry))
 }

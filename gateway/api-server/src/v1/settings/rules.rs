@@ -1,17 +1,26 @@
-//! Which images may be pulled through an upstream: RU1, RU2.
+//! The rules of an upstream (RU1, RU2) and of a registry (RU4).
 
-use roadstead_api::{Rule, RuleList, v1};
+use roadstead_api::{Rule, RuleChange, RuleChanges, RuleList, v1};
+use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::rule::{self as domain, Effect, RegistryRules, RulesError};
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::metadata::command::Command;
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+use roadstead_proto::time::Timestamp;
 
 use crate::call::{Call, check_unchanged};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v4::upstreams::amend;
+use crate::v4::upstreams::{CHANGE_TRIES_MAX, amend};
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::new(v1::LIST_RULES, show), Route::with(v1::REPLACE_RULES, replace)]
+    vec![
+        Route::new(v1::LIST_RULES, show),
+        Route::with(v1::REPLACE_RULES, replace),
+        Route::with(v1::CHANGE_REGISTRY_RULES, change),
+    ]
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
@@ -33,4 +42,51 @@ async fn replace(call: Call, RuleList { rules, if_updated_at }: RuleList) -> Res
     };
     let (upstream, _) = amend(&call, upstream, with_rules).await?;
     Reply::json(&Rule::list(&upstream.settings.rules))
+}
+
+/// Retries if another client has changed the rules at the same time.
+async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
+    for _ in 0..CHANGE_TRIES_MAX {
+        let registry = call.registry(&call.configuration().await?, call.id())?;
+        let before = registry.rules.to_vec();
+        let rules = changed(&before, &change, call.common.clock.now())?;
+        let changes = RuleChanges::between(&before, &rules.to_vec(), with_reason);
+        let update = UpdateRegistry {
+            rules: Some(rules.clone()),
+            if_rules: Some(registry.rules),
+            ..UpdateRegistry::of(registry.id)
+        };
+        match call.change_rules(Command::UpdateRegistry(update), changes).await {
+            Err(ApiError::Changed) => {}
+            result => return result.and_then(|_| Reply::json(&Rule::of_registry(&rules))),
+        }
+    }
+    Err(ApiError::Changed)
+}
+
+/// The reason for a roll-back or a release belongs into the audit log: the rule may be gone in a week.
+fn with_reason(rule: &domain::Rule) -> String {
+    rule.reason.as_ref().map_or_else(|| rule.to_string(), |reason| format!("{rule} ({reason})"))
+}
+
+/// Pins and releases that have ended are dropped, so that they do not fill the list.
+fn changed(before: &[domain::Rule], change: &RuleChange, now: Timestamp) -> Result<RegistryRules, ApiError> {
+    let mut rules = before.to_vec();
+    for text in &change.remove {
+        let text = text.parse::<domain::Rule>().map_err(|error| ApiError::field("remove", error))?.to_string();
+        let absent = || ApiError::field("remove", format_args!("names a rule that the registry does not have: {text}"));
+        rules.remove(rules.iter().position(|rule| rule.to_string() == text).ok_or_else(absent)?);
+    }
+    rules.retain(|rule| !(matches!(rule.effect, Effect::Pin | Effect::Release) && rule.has_ended(now)));
+    for mut rule in Rule::parse_for_registry(&change.add).map_err(|error| ApiError::field("add", error))?.to_vec() {
+        if rule.has_ended(now) {
+            return Err(ApiError::field("add", "has a rule whose end (until) has passed"));
+        }
+        if rule.effect == Effect::Release && rule.until.or(rule.from).is_none() {
+            rule.until = Some(Day::of(now.after(limits::COOLDOWN_MAX)).after(1).start());
+        }
+        rules.retain(|other| !other.has_subject_of(&rule));
+        rules.push(rule);
+    }
+    RegistryRules::new(rules).map_err(|error: RulesError| ApiError::field("rules", error))
 }

@@ -2,17 +2,18 @@
 
 mod team;
 mod trend;
-mod trial;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{
-    Adoption, AdoptionCounts, AdoptionQuery, Counterpart, FullRegistry, FullUpstream, Group, ReplaceableImage, Request,
-    TeamAdoption, UsageFormat, v1,
+    Adoption, AdoptionCounts, AdoptionQuery, AppliedRule, Counterpart, Effect, FullRegistry, FullUpstream, Group,
+    ReplaceableImage, Request, TeamAdoption, UsageFormat, v1,
 };
 
-use self::trial::Trial;
+use super::rule_form;
 use crate::components::{Bar, Chart, Excerpt, ImageName, Sign, State, Unavailable};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -48,7 +49,6 @@ struct AdoptionPage<'a> {
     registries: Vec<FullRegistry>,
     /// The upstreams of the visitor's group, or all for an admin.
     upstreams: &'a [FullUpstream],
-    trial: Trial<'a>,
 }
 
 fn report(weeks: u64, format: UsageFormat) -> Request<Adoption> {
@@ -88,7 +88,6 @@ async fn show(visit: Visit) -> Result {
     let groups = if has_groups { visit.groups().await? } else { Vec::new() };
     let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
     let registries = if has_registries { visit.registries().await? } else { Vec::new() };
-    let trial = Trial::run(&visit, &adoption, &upstreams).await?;
     let (headline, detail) = headline(&adoption, weeks);
     let page = AdoptionPage {
         visit: &visit,
@@ -103,7 +102,6 @@ async fn show(visit: Visit) -> Result {
         groups,
         registries,
         upstreams: &upstreams,
-        trial,
     };
     visit.page("Adoption", &page)
 }
@@ -123,6 +121,16 @@ impl AdoptionPage<'_> {
             .with("group", team.group_id)
             .with("weeks", self.weeks)
             .link(TEAM_PATH)
+    }
+
+    /// What rules do to an image, and for how many of its teams.
+    fn rules_of(&self, image: &ReplaceableImage) -> Option<String> {
+        let mut teams = BTreeMap::<String, BTreeSet<&str>>::new();
+        for (rule, team) in image.principals.iter().filter_map(|one| Some((one.rule.as_ref()?, &one.team))) {
+            teams.entry(rule_text(self.visit, rule)).or_default().insert(team);
+        }
+        let parts = teams.iter().map(|(rule, teams)| format!("{rule} for {}", counted(teams.len() as u64, "team")));
+        parts.reduce(|first, next| format!("{first}, {next}"))
     }
 
     fn own_hardened_upstream(&self) -> Option<&FullUpstream> {
@@ -151,6 +159,27 @@ fn tagged(image: &str, tag: Option<&String>) -> ImageName {
 /// Links to the image in the registry that it was requested from.
 fn requested(image: &ReplaceableImage) -> ImageName {
     tagged(&image.image, image.tag.as_ref()).linked(Some(image.registry_id))
+}
+
+/// The address of the form for a rule about an image, and for one team or all.
+fn new_rule(image: &ReplaceableImage, team: &str) -> String {
+    let name = image.tag.as_ref().map_or_else(|| image.image.clone(), |tag| format!("{}:{tag}", image.image));
+    let Counterpart { image: repository, tag, .. } = &image.counterpart;
+    let instead = image.replacement.clone().unwrap_or_else(|| format!("{repository}:{tag}"));
+    let values =
+        Fields::default().with("effect", "warn").with("image", name).with("instead", instead).with("teams", team);
+    let lacks = image.replacement.is_none().then_some(image.counterpart.upstream_id.to_string());
+    rule_form::address(image.registry_id, &values.with("lacks", lacks.unwrap_or_default()))
+}
+
+/// Such as "replaced from 15 January".
+fn rule_text(visit: &Visit, rule: &AppliedRule) -> String {
+    let what = match rule.effect {
+        Effect::Deny => "refused",
+        Effect::Replace => "replaced",
+        _ => "warned of",
+    };
+    rule.from.as_ref().map_or_else(|| what.to_owned(), |from| format!("{what} from {}", visit.clock.text(from)))
 }
 
 fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {

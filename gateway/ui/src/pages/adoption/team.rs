@@ -1,9 +1,9 @@
 //! What one team has to replace: a page to send to it.
 
 use askama::Template;
-use roadstead_api::{FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
+use roadstead_api::{AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
 
-use super::{TEAM_PATH, chosen_weeks, gaps, period, periods, report, requested, tagged};
+use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text, tagged};
 use crate::components::{Excerpt, ImageName, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -34,6 +34,8 @@ struct Replacement<'a> {
     pulls: u64,
     refused: u64,
     last: &'a Time,
+    /// The most urgent one. A rule that replaces the image counts only if it does so for all projects.
+    rule: Option<&'a AppliedRule>,
 }
 
 impl<'a> Replacement<'a> {
@@ -43,7 +45,11 @@ impl<'a> Replacement<'a> {
         let mut projects: Vec<String> =
             own.iter().take(PROJECTS_MAX).map(|one| one.principal.trim_start_matches("job:").to_owned()).collect();
         projects.extend((own.len() > PROJECTS_MAX).then(|| format!("and {} more", own.len() - PROJECTS_MAX)));
+        let rules = || own.iter().filter_map(|one| one.rule.as_ref());
+        let open = rules().filter(|rule| !replaces_now(rule));
+        let urgent = open.min_by_key(|rule| (rule.effect == Effect::Warn, rule.from.as_ref().map(timestamp)));
         Some(Self {
+            rule: urgent.or(rules().next().filter(|_| rules().count() == own.len())),
             image,
             projects: projects.join(", "),
             pulls: own.iter().map(|one| one.pulls).sum(),
@@ -51,6 +57,14 @@ impl<'a> Replacement<'a> {
             last,
         })
     }
+
+    fn is_done(&self) -> bool {
+        self.rule.is_some_and(replaces_now)
+    }
+}
+
+fn replaces_now(rule: &AppliedRule) -> bool {
+    rule.effect == Effect::Replace && rule.from.is_none()
 }
 
 pub async fn show(visit: Visit) -> Result {
@@ -60,11 +74,19 @@ pub async fn show(visit: Visit) -> Result {
     let adoption = visit.api.call(report(weeks, UsageFormat::Json)).await?;
     let of_group = adoption.images.iter().filter(|image| image.group_id == group);
     let mut replacements: Vec<_> = of_group.filter_map(|image| Replacement::of(image, name)).collect();
-    replacements.sort_by_key(|one| std::cmp::Reverse(one.pulls + one.refused));
+    replacements.sort_by_key(|one| (one.is_done(), std::cmp::Reverse(one.pulls + one.refused)));
+    let dates =
+        replacements.iter().filter_map(|one| one.rule.filter(|rule| rule.effect != Effect::Warn)?.from.as_ref());
+    let (dated, first_date) =
+        (dates.clone().count() as u64, dates.min_by_key(|at| timestamp(at)).map(|at| visit.clock.text(at)));
     let team = adoption.teams.iter().find(|team| team.group_id == group && team.name == name);
-    let headline = match (team, replacements.len() as u64) {
+    let headline = match (team, replacements.iter().filter(|one| !one.is_done()).count() as u64) {
         (None, _) => format!("No pull of this team was counted in the last {}.", period(weeks)),
         (_, 0) => format!("“{name}” has no image to replace."),
+        (_, images) if let Some(date) = first_date => {
+            let which = if images == 1 && dated == 1 { "" } else { ", the first" };
+            format!("“{name}” has {} to replace{which} by {date}.", counted(images, "image"))
+        }
         (_, images) => format!("“{name}” has {} to replace.", counted(images, "image")),
     };
     let detail = team.map_or_else(
@@ -89,6 +111,10 @@ pub async fn show(visit: Visit) -> Result {
 }
 
 impl TeamPage<'_> {
+    fn may_change(&self, image: &ReplaceableImage) -> bool {
+        self.visit.may_change(image.group_id)
+    }
+
     fn audit_address(&self) -> String {
         let query = Fields::default().with("kind", "pull").with("principal", self.name);
         query.with("days", self.weeks * 7).link("/ui/audit")
@@ -103,9 +129,22 @@ impl TeamPage<'_> {
         self.registries.iter().filter(has_it).min_by_key(|registry| registry.common.id != image.registry_id)
     }
 
-    fn counterpart(&self, image: &ReplaceableImage) -> ImageName {
+    /// The image that a rule names, or else the counterpart.
+    fn counterpart(&self, row: &Replacement<'_>) -> ImageName {
+        let image = row.image;
+        if let Some(instead) =
+            row.rule.and_then(|rule| rule.instead.as_ref()).filter(|_| self.is_other_than_counterpart(row))
+        {
+            return ImageName::new(instead);
+        }
         let name = tagged(&image.counterpart.image, Some(&image.counterpart.tag));
         name.linked(self.registry_of_counterpart(image).map(|registry| registry.common.id))
+    }
+
+    fn is_other_than_counterpart(&self, row: &Replacement<'_>) -> bool {
+        let usual = format!("{}:{}", row.image.counterpart.image, row.image.counterpart.tag);
+        let instead = row.rule.and_then(|rule| rule.instead.as_ref());
+        instead.is_some_and(|instead| *instead != usual && Some(instead) != row.image.replacement.as_ref())
     }
 
     /// The prefix of the counterpart, if the registry that the team uses does not have it.

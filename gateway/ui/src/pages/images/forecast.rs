@@ -1,9 +1,9 @@
 //! What a pull of an image would get, in words.
 
-use roadstead_api::{ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
+use roadstead_api::{Effect, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
 
 use crate::components::Sign;
-use crate::format::{DAY, LocalClock, bytes, list, sentence, timestamp};
+use crate::format::{DAY, LocalClock, bytes, list, sentence, short_id, timestamp};
 
 /// A step of "Why this answer".
 pub struct Reason {
@@ -41,6 +41,23 @@ pub fn headline(explained: &Explanation, clock: &LocalClock) -> (String, String)
     if let Some(reason) = &explained.refused {
         return ("may not be pulled.".to_owned(), sentence(reason));
     }
+    let by_rules = &explained.by_rules;
+    if by_rules.replaces.is_some() {
+        let replacement = format!("{}:{}", explained.repository, explained.reference);
+        let (answer, detail) = availability(explained, clock);
+        return (format!("is replaced by {replacement}."), format!("That image {answer} {detail}"));
+    }
+    if let Some(pin) = by_rules.selected_by.as_ref().map(|one| &one.rule).filter(|rule| rule.effect == Effect::Pin) {
+        let digest = short_id(pin.digest.as_deref().unwrap_or_default());
+        return (format!("is pinned to {digest}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
+    }
+    let (answer, detail) = availability(explained, clock);
+    let held = by_rules.history.first().and_then(|newest| newest.held_until.as_ref());
+    let held = held.map(|until| format!(" A newer image is held until {}.", near_time(clock, until)));
+    (answer, detail + &held.unwrap_or_default())
+}
+
+fn availability(explained: &Explanation, clock: &LocalClock) -> (String, String) {
     let Some(source) = upstream(explained, explained.answered_by) else { return without_copy(explained, clock) };
     let from = match size(explained) {
         Some(size) => format!("{size}, from “{}”.", source.name),
@@ -110,6 +127,10 @@ fn upstream(explained: &Explanation, id: Option<u64>) -> Option<&ExplainedUpstre
 
 /// The upstreams in order, up to the one whose copy is served.
 pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
+    // The headline names a rule of the registry. No upstream has a part in that.
+    if explained.refused.is_some() && explained.upstreams.iter().all(|upstream| upstream.verdict != Verdict::Denied) {
+        return Vec::new();
+    }
     let last = explained.upstreams.iter().position(|upstream| Some(upstream.id) == explained.answered_by);
     let upstreams = explained.upstreams.iter().take(last.map_or(usize::MAX, |last| last + 1));
     let mut reasons: Vec<Reason> = upstreams.map(|upstream| reason(explained, upstream, clock)).collect();

@@ -8,6 +8,7 @@ use roadstead_api::{
 use roadstead_proto::image::name::{Reference, RepositoryName};
 
 use super::forecast::{self, Reason};
+use super::history::History;
 use super::{split_reference, with_reference};
 use crate::components::{Bar, Command, Excerpt, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
@@ -39,6 +40,7 @@ struct ImagePage<'a> {
     explained: &'a Explanation,
     headline: (String, String),
     reasons: Vec<Reason>,
+    history: Option<History<'a>>,
     details: &'a ImageDetails,
     /// Why `details` is empty.
     failure: Option<PageError>,
@@ -68,20 +70,25 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let explain = |details: &ImageDetails| {
         let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
         let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
-        v1::EXPLAIN.fields(&ExplanationQuery { registry_id: id, image: with_reference(&pulled_as, reference) })
+        v1::EXPLAIN.fields(&ExplanationQuery {
+            registry_id: id,
+            image: with_reference(&pulled_as, reference),
+            team: None,
+        })
     };
     let mut explained = visit.api.call(explain(&details)).await?;
-    if explained.repository != repository {
+    if explained.repository != repository && explained.by_rules.replaces.is_none() {
         (details, failure) = details_of(&explained.repository).await;
     }
     // Another host may have a repository of the same name.
-    let is_asked = |id| explained.upstreams.iter().any(|upstream| upstream.id == id);
+    let is_asked =
+        |id| explained.by_rules.replaces.is_some() || explained.upstreams.iter().any(|upstream| upstream.id == id);
     details.stored.retain(|stored| is_asked(stored.upstream_id));
     details.tags.retain(|tag| is_asked(tag.upstream_id));
     if reference.is_none() {
         explained = visit.api.call(explain(&details)).await?;
     }
-    let name = if pulled_as.contains('/') {
+    let name = if pulled_as.contains('/') || explained.by_rules.replaces.is_some() {
         explained.image.clone()
     } else {
         with_reference(&explained.repository, &explained.reference)
@@ -95,6 +102,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         explained: &explained,
         headline: forecast::headline(&explained, &visit.clock),
         reasons: forecast::reasons(&explained, &visit.clock),
+        history: History::of(&visit, registry, &name, &explained),
         details: &details,
         failure,
     };
@@ -122,6 +130,11 @@ impl ImagePage<'_> {
         split_reference(self.name).0
     }
 
+    /// The repository whose tags and pulls are shown. It is not the one that replaces it.
+    fn own_repository(&self) -> &str {
+        self.explained.by_rules.replaces.as_deref().map_or(&self.explained.repository, |name| split_reference(name).0)
+    }
+
     fn address(&self, name: &str) -> String {
         ImageName::address(name, Some(self.registry.common.id))
     }
@@ -135,7 +148,7 @@ impl ImagePage<'_> {
     }
 
     fn audit_address(&self, team: &str) -> String {
-        let query = Fields::default().with("kind", "pull").with("image", &self.explained.repository);
+        let query = Fields::default().with("kind", "pull").with("image", self.own_repository());
         query.with("principal", team).with("days", 30).link("/ui/audit")
     }
 
@@ -154,7 +167,9 @@ impl ImagePage<'_> {
     }
 
     fn is_shown(&self, tag: &ImageTag) -> bool {
-        tag.tag == self.explained.reference && self.explained.answered_by.is_none_or(|id| id == tag.upstream_id)
+        self.explained.by_rules.replaces.is_none()
+            && tag.tag == self.explained.reference
+            && self.explained.answered_by.is_none_or(|id| id == tag.upstream_id)
     }
 
     fn counterpart(&self) -> Option<ImageName> {

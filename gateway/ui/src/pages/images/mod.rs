@@ -1,6 +1,7 @@
 //! Cached images.
 
 mod forecast;
+mod history;
 mod image;
 mod list;
 mod purge_and_download;

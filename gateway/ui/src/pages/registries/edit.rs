@@ -64,6 +64,7 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     let changed = |name, before| Some(form.has(name)).filter(|now| *now != before);
     let fields = FullRegistryFields {
         anonymous_pull: changed("anonymous_pull", registry.anonymous_pull),
+        rules: None,
         official_images: changed("official_images", registry.official_images),
         prefix: (visit.is_admin() && form.optional("prefix") != registry.prefix)
             .then(|| form.text("prefix").to_owned()),

@@ -11,8 +11,8 @@ use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use roadstead_api::{
-    FullRegistry, GroupName, GroupQuery, LinkPosition, RegistryUpstream, Rule, SavingsQuery, ScheduledWarmUp,
-    TrafficFilter, v1, v4,
+    FullRegistry, GroupName, GroupQuery, LinkPosition, REFUSED_BY_REGISTRY, RegistryUpstream, Rule, SavingsQuery,
+    ScheduledWarmUp, TrafficFilter, v1, v4,
 };
 
 use self::clients::Clients;
@@ -83,8 +83,9 @@ impl Place {
 
 struct RuleRow {
     rule: Rule,
-    upstream_id: u64,
-    upstream: String,
+    /// The ID and the name of the upstream that has it. `None` for a rule of the registry.
+    upstream: Option<(u64, String)>,
+    state: &'static str,
     refused: u64,
 }
 
@@ -105,7 +106,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         may_change: visit.may_change(registry.common.group_id),
         headline: headline(&registry.common.name, &order),
         remark: remark.join(" "),
-        rules: rule_rows(&visit, id, &order).await,
+        rules: rule_rows(&visit, registry, &order).await,
         order,
         warm_up: warm_up::scheduled(&visit, id).await?,
         clients: Clients::of(&visit, registry),
@@ -139,15 +140,26 @@ fn headline(name: &str, order: &[Place]) -> String {
     }
 }
 
-async fn rule_rows(visit: &Visit, registry: u64, order: &[Place]) -> Vec<RuleRow> {
+async fn rule_rows(visit: &Visit, registry: &FullRegistry, order: &[Place]) -> Vec<RuleRow> {
     let upstreams = || order.iter().map(|place| &place.health.upstream);
-    if upstreams().all(|upstream| upstream.rules.is_empty()) {
+    if registry.rules.is_empty() && upstreams().all(|upstream| upstream.rules.is_empty()) {
         return Vec::new();
     }
-    let filter = TrafficFilter { registry_id: Some(registry), ..TrafficFilter::since(visit.clock.before(7 * DAY)) };
+    let filter =
+        TrafficFilter { registry_id: Some(registry.common.id), ..TrafficFilter::since(visit.clock.before(7 * DAY)) };
     let refusals =
         visit.api.call(v1::SHOW_REFUSALS.fields(&filter)).await.map(|refusals| refusals.rules).unwrap_or_default();
-    let mut rows = Vec::new();
+    let of_registry = |rule: &Rule| {
+        let text = Some(format!("{REFUSED_BY_REGISTRY}{rule}"));
+        let state = match rule.to_domain() {
+            Ok(rule) if rule.has_ended(visit.clock.now) => "has ended",
+            Ok(rule) if !rule.is_in_force(visit.clock.now) => "only warns until its date",
+            _ => "",
+        };
+        let refused = refusals.iter().filter(|row| row.rule == text).map(|row| row.refused_pulls).sum();
+        RuleRow { rule: rule.clone(), upstream: None, state, refused }
+    };
+    let mut rows: Vec<_> = registry.rules.iter().map(of_registry).collect();
     for upstream in upstreams() {
         for rule in &upstream.rules {
             let text = Some(rule.to_string());
@@ -155,8 +167,8 @@ async fn rule_rows(visit: &Visit, registry: u64, order: &[Place]) -> Vec<RuleRow
                 refusals.iter().filter(|row| row.owner.upstream_id == Some(upstream.common.id) && row.rule == text);
             rows.push(RuleRow {
                 rule: rule.clone(),
-                upstream_id: upstream.common.id,
-                upstream: upstream.common.name.clone(),
+                upstream: Some((upstream.common.id, upstream.common.name.clone())),
+                state: "",
                 refused: own.map(|row| row.refused_pulls).sum(),
             });
         }

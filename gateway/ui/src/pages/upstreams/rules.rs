@@ -3,13 +3,14 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::post;
-use roadstead_api::{Effect, FullUpstream, Rule, RuleList, RuleTrialQuery, v1};
+use roadstead_api::{Effect, FullUpstream, MIRRORS_GO_PAST, Rule, RuleList, RuleTrialQuery, v1};
 use roadstead_proto::configuration::rule as domain;
 
 use super::address;
 use crate::components::{ImageName, Question};
 use crate::error::{PageError, RULES_CONFLICT, Result};
 use crate::format::{counted, sentence};
+use crate::pages::rule_form;
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
@@ -18,19 +19,24 @@ pub fn routes() -> Router {
 
 /// The columns of a rule in a table.
 pub struct RuleText {
-    pub effect: &'static str,
+    pub effect: String,
     pub image: ImageName,
+    /// What follows the image in the text of the rule.
+    pub rest: String,
     pub message: String,
 }
 
 impl RuleText {
     pub fn of(rule: &Rule) -> Self {
         let tag = rule.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
-        let message =
-            [rule.reason.as_deref().map(sentence), rule.instead.as_ref().map(|image| format!("Use {image}."))];
+        let released =
+            rule.digest.as_ref().filter(|_| rule.effect == Effect::Release).map(|digest| format!("@{digest}"));
+        let instead = rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace);
+        let message = [rule.reason.as_deref().map(sentence), instead.map(|image| format!("Use {image}."))];
         Self {
-            effect: if rule.effect == Effect::Deny { "Deny" } else { "Allow" },
-            image: ImageName::new(format!("{}{tag}", rule.image)),
+            effect: sentence(&rule.effect.to_string()).trim_end_matches('.').to_owned(),
+            image: ImageName::new(format!("{}{}", rule.image, released.unwrap_or(tag))),
+            rest: rule_form::short(rule.to_string().splitn(3, ' ').nth(2).unwrap_or_default()),
             message: message
                 .into_iter()
                 .flatten()
@@ -83,7 +89,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
     let is_first_allow =
         rule.effect == Effect::Allow && upstream.rules.iter().all(|other| other.effect == Effect::Deny);
     let others = if is_first_allow { " Images that no rule allows are refused then." } else { "" };
-    format!("{past}It applies to “{}” at once, also to cached images.{others}", upstream.common.name)
+    format!("{past}It applies to “{}” at once, also to cached images.{others} {MIRRORS_GO_PAST}", upstream.common.name)
 }
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {

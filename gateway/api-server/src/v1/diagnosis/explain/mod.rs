@@ -1,6 +1,8 @@
 //! Explains a pull without asking an upstream (X1): where the image would come from, whether the cached copy is fresh,
 //! and who may pull it.
 
+mod by_rules;
+mod hidden_upstreams;
 mod pullers;
 mod stored_images;
 
@@ -15,16 +17,18 @@ use roadstead_base::metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_proto::cache::entry::{ContentAccess, Freshness, TagEntry};
+use roadstead_proto::cache::tag_history::SeenDigest;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::day::Day;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::reference::ImageReference;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
-use roadstead_proto::records::statistics::{Series, StatisticsQuery};
+use roadstead_proto::records::story::ANONYMOUS;
 
+use self::by_rules::ByRules;
+use self::hidden_upstreams::hidden_upstreams;
 use self::pullers::who_may_pull;
 use self::stored_images::ImageContent;
 use super::recent_pulls::{last_deletion, last_failure};
@@ -58,6 +62,7 @@ struct Findings<'a> {
     hidden: Vec<UpstreamId>,
     /// The upstreams that have delivered the tag.
     tagged: Vec<(UpstreamId, TagCopy)>,
+    by_rules: ByRules,
     digest: Option<Digest>,
     content: ContentView,
     image: ImageContent,
@@ -75,7 +80,7 @@ enum TagCopy {
 
 async fn explain(
     call: DiagnosisCall,
-    ExplanationQuery { registry_id, image }: ExplanationQuery,
+    ExplanationQuery { registry_id, image, team }: ExplanationQuery,
 ) -> Result<Reply, ApiError> {
     let named: ImageReference = image.parse().map_err(|error| ApiError::Malformed(format!("image {error}")))?;
     let reference = named.reference_or_latest();
@@ -85,8 +90,10 @@ async fn explain(
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.common.snapshots.current();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
+    // A team and a project both stand for one of their jobs.
+    let account = team.map(|team| if team.contains(':') || team == ANONYMOUS { team } else { format!("job:{team}") });
     let (repository, explained, digests) =
-        explain_name(&call, &snapshot, view, &snapshot.locate(view, named), &reference).await?;
+        explain_name(&call, &snapshot, view, &snapshot.locate(view, named), account.as_deref()).await?;
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
     let references: Vec<_> = digests.into_iter().map(Reference::Digest).chain([reference.clone()]).collect();
     let last_failure = if may_see { last_failure(&call, registry.id, &repository, &references).await } else { None };
@@ -114,10 +121,11 @@ async fn explain_name(
     snapshot: &Snapshot,
     view: &Arc<RegistryView>,
     image: &ImageReference,
-    reference: &Reference,
+    account: Option<&str>,
 ) -> Result<(RepositoryName, Explanation, Vec<Digest>), ApiError> {
+    let reference = &image.reference_or_latest();
     let asker = Principal::Authenticated(call.caller.clone());
-    let target = PullTarget::of_image(view, image, reference.tag());
+    let target = PullTarget { account, ..PullTarget::of_image(view, image, reference.tag(), call.common.clock.now()) };
     let named = view.for_host(target.namespace).unwrap_or(view);
     let mut permit = match authorization::decide(snapshot, &asker, target, call.common.anonymous_pull.is_possible()) {
         Ok(permit) => Ok(permit),
@@ -135,52 +143,31 @@ async fn explain_name(
         && let Some(official) = call.services.resolver.official.recorded(word, reference).await
     {
         repository = official.repository().clone();
-        permit = official.denial().cloned().map_or(Ok(official), Err);
+        permit = Ok(official);
     }
+    if let Some(denial) =
+        permit.as_ref().ok().filter(|permit| permit.registry().upstreams.is_empty()).and_then(Permit::denial)
+    {
+        permit = Err(Arc::clone(denial));
+    }
+    let is_replaced = permit.as_ref().is_ok_and(|permit| permit.replaced().is_some());
+    let replaces = is_replaced.then(|| format!("{}:{reference}", image.repository));
+    let reference =
+        &permit.as_ref().ok().and_then(|permit| permit.other_reference(reference)).unwrap_or(reference.clone());
+    let named = if is_replaced { view.for_host(None).unwrap_or(view) } else { named };
     // A name with a host concerns only the upstream that serves the host.
     let asked = permit.as_ref().map(Permit::registry).ok().filter(|asked| asked.is_narrowed).unwrap_or(named);
     let findings = find(call, asked, &repository, reference, permit.clone()).await?;
     let mut explained = findings.explained(call);
+    explained.by_rules.replaces = replaces;
     if explained.answered_by.is_none()
         && let Some(official) = permit.as_ref().ok().and_then(|word| word.official(reference.tag()))
     {
         explained.steps.push(api::Step::foreseen(steps::else_official(official.repository().as_str())));
     }
     let digests = findings.image.digests;
-    Ok((repository, explained, digests))
-}
-
-/// For how many days a group sees what is cached of an image that it pulled through an upstream of another group.
-const OWN_PULLS_OF_DAYS: u32 = 30;
-
-/// The upstreams of other groups from which the caller's group has not pulled the image in the last days. What is cached of them
-/// would show which images the other groups use.
-async fn hidden_upstreams(
-    call: &DiagnosisCall,
-    registry: &RegistryView,
-    repository: &RepositoryName,
-    reference: &Reference,
-) -> Result<Vec<UpstreamId>, ApiError> {
-    let of_others = registry.upstreams.iter().filter(|view| !call.caller.can_see(view.upstream.group));
-    let mut hidden: Vec<UpstreamId> = of_others.map(|view| view.upstream.id).collect();
-    if hidden.is_empty() {
-        return Ok(hidden);
-    }
-    // Pulls by digest are only counted for the repository, so they do not show that the group has pulled this one.
-    let Some(tag) = reference.tag() else { return Ok(hidden) };
-    let today = Day::of(call.common.clock.now());
-    let query = StatisticsQuery {
-        group: Some(registry.registry.group.0),
-        image: Some(format!("{repository}:{tag}")),
-        by_upstream: true,
-        by_image: true,
-        ..StatisticsQuery::total(Series::Images, today.before(OWN_PULLS_OF_DAYS).start(), today.after(2).start())
-    };
-    let mut rows = call.common.meta.statistics(&query, Consistency::Local).await?.rows;
-    // The filter also matches repositories whose name only ends like this one.
-    rows.retain(|row| row.repository == repository.as_str());
-    hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(upstream.0)));
-    Ok(hidden)
+    // Stories have the name that the client requested.
+    Ok((if is_replaced { image.repository.clone() } else { repository }, explained, digests))
 }
 
 async fn find<'a>(
@@ -202,6 +189,7 @@ async fn find<'a>(
     };
     let mut foreseen = PullForecast::default();
     let mut tagged = Vec::new();
+    let mut histories = Vec::new();
     if let Reference::Tag(tag) = reference {
         if let Ok(permit) = &permit {
             foreseen = call.services.resolver.forecast(permit, tag).await;
@@ -227,6 +215,7 @@ async fn find<'a>(
                 TagCopy::Evicted
             };
             tagged.push((id, copy));
+            histories.extend(permit.as_ref().is_ok_and(|permit| permit.allows(id)).then_some((id, entry.history)));
         }
         foreseen.copy.take_if(|(_, upstream, _)| tagged.contains(&(*upstream, TagCopy::Evicted)));
         foreseen.not_here.retain(|upstream| !hidden.contains(upstream));
@@ -236,9 +225,17 @@ async fn find<'a>(
         TagCopy::Cached(digest) if permit.as_ref().is_ok_and(|permit| permit.allows(*upstream)) => Some(*digest),
         _ => None,
     });
+    let of_copy = foreseen.copy.as_ref().map(|(_, upstream, entry)| (*upstream, entry.history.clone()));
+    let (source, history) = of_copy.or(histories.into_iter().next()).unzip();
+    let of_tag = permit.as_ref().ok().zip(reference.tag());
+    let mut by_rules = of_tag
+        .map(|(permit, tag)| ByRules::of_tag(permit, tag, source, &history.unwrap_or_default()))
+        .unwrap_or_default();
     let digest = match reference {
         Reference::Digest(digest) => Some(*digest),
-        Reference::Tag(_) => foreseen.copy.as_ref().map(|(_, _, entry)| entry.digest).or(first_cached),
+        Reference::Tag(_) => {
+            by_rules.digest.or(foreseen.copy.as_ref().map(|(_, _, entry)| entry.digest)).or(first_cached)
+        }
     };
     let content = match digest {
         Some(digest) => {
@@ -246,13 +243,20 @@ async fn find<'a>(
         }
         None => ContentView::default(),
     };
+    if let (Ok(permit), Reference::Digest(digest)) = (&permit, reference) {
+        let cached_at = content.upstreams.iter().find_map(|at| Some(at.access.as_ref()?.created_at));
+        let manifest = SeenDigest { digest: *digest, first_seen_at: cached_at.unwrap_or(permit.rules().now()) };
+        let may_hold = hidden.is_empty() && permit.rules().may_hold(manifest.first_seen_at);
+        let tags = if may_hold { call.services.steering.read_tags(permit, manifest).await } else { None };
+        by_rules = ByRules::of_digest(permit, manifest, tags.as_deref());
+    }
     let image = match (&permit, digest) {
         (Ok(permit), Some(digest)) => {
             stored_images::look_up(call, permit, &shown(&permit.registry().upstreams), digest).await?
         }
         _ => ImageContent::default(),
     };
-    Ok(Findings { registry, repository, reference, permit, foreseen, hidden, tagged, digest, content, image })
+    Ok(Findings { registry, repository, reference, permit, foreseen, hidden, tagged, by_rules, digest, content, image })
 }
 
 fn is_in_a_region(content: &ContentView) -> bool {
@@ -263,6 +267,10 @@ impl Findings<'_> {
     /// The upstreams that may be asked, in order.
     fn allowed(&self) -> &[Arc<UpstreamView>] {
         self.permit.as_ref().map_or(&[], |permit| &permit.registry().upstreams)
+    }
+
+    fn denial(&self) -> Option<&Denial> {
+        self.permit.as_ref().err().map(Arc::as_ref).or(self.by_rules.denial.as_ref())
     }
 
     /// The first allowed upstream with a content access record for the digest.
@@ -277,18 +285,16 @@ impl Findings<'_> {
         let access = self.access();
         let is_here = is_in_a_region(&self.content);
         let first = || self.allowed().first().map(|view| view.upstream.id);
-        let (freshness, answered_by, asked_first) = match (self.reference, &self.foreseen.copy) {
+        let (freshness, answered_by, asked_first) = match &self.foreseen.copy {
             // The content of a digest never changes, so a stored copy is always fresh.
-            (Reference::Digest(_), _) => match access.filter(|_| is_here) {
+            _ if self.reference.tag().is_none() || self.by_rules.is_pinned => match access.filter(|_| is_here) {
                 Some((upstream, _)) => (api::Freshness::Fresh, Some(upstream), None),
                 None => (api::Freshness::Absent, None, first()),
             },
-            (Reference::Tag(_), Some((freshness, upstream, _))) => {
-                (freshness_name(*freshness), Some(*upstream), self.foreseen.asks)
-            }
-            (Reference::Tag(_), None) => (api::Freshness::Absent, None, self.foreseen.asks),
+            Some((freshness, upstream, _)) => (freshness_name(*freshness), Some(*upstream), self.foreseen.asks),
+            None => (api::Freshness::Absent, None, self.foreseen.asks),
         };
-        let entry = self.foreseen.copy.as_ref().map(|(_, _, entry)| entry);
+        let entry = self.foreseen.copy.as_ref().map(|(_, _, entry)| entry).filter(|_| !self.by_rules.is_pinned);
         Explanation {
             registry_id: self.registry.registry.id.0,
             image: String::new(),
@@ -298,7 +304,8 @@ impl Findings<'_> {
                 Reference::Digest(digest) => digest.to_string(),
             },
             steps: self.steps(freshness, asked_first),
-            refused: self.permit.as_ref().err().map(|denial| denial.to_string()),
+            by_rules: self.by_rules.outcome.clone(),
+            refused: self.denial().map(ToString::to_string),
             digest: self.digest.map(|digest| digest.to_string()),
             size: access.map(|(_, access)| access.size),
             media_type: access.map(|(_, access)| access.media_type.to_string()),
@@ -320,15 +327,18 @@ impl Findings<'_> {
 
     /// What a pull would do, in the words of its story.
     fn steps(&self, freshness: api::Freshness, asked_first: Option<UpstreamId>) -> Vec<api::Step> {
-        let mut all = match &self.permit {
-            Ok(permit) => permit.steps(),
-            Err(denial) => return vec![api::Step::foreseen(steps::denied(denial))],
-        };
+        if let Some(denial) = self.denial() {
+            return vec![api::Step::foreseen(steps::denied(denial))];
+        }
+        let mut all = self.permit.as_ref().map(Permit::steps).unwrap_or_default();
+        all.extend(self.by_rules.steps.iter().cloned());
         let allowed = || self.allowed().iter().map(|view| &view.upstream);
         match (freshness, asked_first) {
             (api::Freshness::Fresh, None) => all.push(steps::cached()),
             (api::Freshness::Absent, _) if allowed().any(|upstream| self.hidden.contains(&upstream.id)) => {}
-            (api::Freshness::Absent, _) if self.digest.is_none() || self.reference.tag().is_none() => {
+            (api::Freshness::Absent, _)
+                if self.digest.is_none() || self.reference.tag().is_none() || self.by_rules.is_pinned =>
+            {
                 all.push(steps::not_cached());
             }
             _ => all.push(steps::unconfirmed()),
@@ -373,6 +383,7 @@ impl Findings<'_> {
             verdict: match &self.permit {
                 _ if !verdict.allowed => Verdict::Denied,
                 Ok(permit) if permit.allows(*id) => Verdict::Allowed,
+                Err(denial) if denial.is_of_registry() => Verdict::Allowed,
                 _ => Verdict::NotOwner,
             },
             rule: verdict.rule.and_then(rule),

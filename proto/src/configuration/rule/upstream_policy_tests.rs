@@ -3,24 +3,17 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::configuration::rule::{Note, NoteError, TagPattern};
 use crate::image::digest::Digest;
 use crate::image::name::Reference;
+use crate::image::pattern::Pattern;
 
 fn decide(rules: &Rules, repository: &RepositoryName, reference: &Reference) -> RuleVerdict {
     UpstreamPolicy::new(rules, &OwnedImages::default(), &[]).decide(repository, reference.tag())
 }
 
-/// Parses `allow image` or `deny image:tag`.
 fn rule(text: &str) -> Rule {
-    let (effect, pattern) = text.split_once(' ').unwrap();
-    let (image, tag) = pattern.split_once(':').map_or((pattern, None), |(image, tag)| (image, Some(tag)));
-    Rule {
-        effect: if effect == "allow" { Effect::Allow } else { Effect::Deny },
-        image: image.parse().unwrap(),
-        tag: tag.map(|tag| tag.parse().unwrap()),
-        instead: None,
-        reason: None,
-    }
+    text.parse().unwrap()
 }
 
 fn rules(texts: &[&str]) -> Rules {
@@ -89,7 +82,7 @@ fn invalid_rules_are_rejected() {
         assert_eq!(note.parse::<Note>(), Err(NoteError), "{note}");
     }
     assert!(Rules::new(vec![rule("deny a"); limits::RULES_MAX]).is_ok());
-    assert_eq!(Rules::new(vec![rule("deny a"); limits::RULES_MAX + 1]), Err(TooManyRules));
+    assert_eq!(Rules::new(vec![rule("deny a"); limits::RULES_MAX + 1]), Err(RulesError::TooMany(limits::RULES_MAX)));
 }
 
 fn generated_rules() -> impl Strategy<Value = Vec<(bool, String, Option<String>)>> {
@@ -147,13 +140,8 @@ proptest! {
         reference in prop_oneof![3 => "(a|b|ab)".prop_map(Some), 1 => Just(None)],
     ) {
         let rule = |(allow, image, tag): (bool, String, Option<String>)| {
-            Some(Rule {
-                effect: if allow { Effect::Allow } else { Effect::Deny },
-                image: image.parse().ok()?,
-                tag: tag.map(|tag| tag.parse()).transpose().ok()?,
-                instead: None,
-                reason: None,
-            })
+            let rule = Rule::new(if allow { Effect::Allow } else { Effect::Deny }, image.parse().ok()?);
+            Some(Rule { tag: tag.map(|tag| tag.parse()).transpose().ok()?, ..rule })
         };
         let rules = Rules::new(rules.into_iter().filter_map(rule).collect()).unwrap();
         let repository: RepositoryName = name.parse().unwrap();

@@ -1,0 +1,169 @@
+//! `roadstead tag`: the history of a tag, and the rules that pin it or release one of its digests.
+
+use roadstead_api::{Effect, Explanation, ExplanationQuery, Rule, RuleChange, TagDigest, v1};
+use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::text_forms::aligned;
+use roadstead_proto::configuration::rule::{self as domain, Note, RuleFields};
+
+use super::rule;
+use crate::error::ClientError;
+use crate::find::{ImageNames, Named as _};
+use crate::output::{CommandOutput, cell, time};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List the digests that a tag has pointed to, and show which one a pull gets
+    History(Image),
+    /// Put a tag back to an earlier digest, for all clients of the registry
+    Pin {
+        #[command(flatten)]
+        image: Image,
+        /// A digest of the history, or its first digits [default: the one before the digest that is served]
+        digest: Option<String>,
+        /// Why; clients and the audit log show it
+        #[arg(long, value_name = "TEXT")]
+        reason: Note,
+        /// A date or a time in UTC at which the pin ends, such as 2027-01-15 [default: none]
+        #[arg(long, value_name = "DATE")]
+        until: Option<String>,
+    },
+    /// Remove the pin of a tag
+    Unpin(Image),
+    /// Serve a digest that a cooldown holds, from now on
+    Release {
+        #[command(flatten)]
+        image: Image,
+        /// A digest of the history, or its first digits [default: the newest]
+        digest: Option<String>,
+        /// Why; the audit log shows it
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<Note>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Image {
+    /// The image as for `docker pull`, such as library/python:3.13
+    image: String,
+    /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
+    #[arg(long, value_name = "REGISTRY")]
+    registry: Option<String>,
+    /// The team or project whose rules decide what the name stands for, such as shop
+    #[arg(long, value_name = "TEAM")]
+    team: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum TagError {
+    #[error(
+        "{0} has no earlier digest: only the digests that Roadstead has seen are known; `roadstead rule add` pins any digest"
+    )]
+    NoEarlier(String),
+    #[error("`{1}` is not the beginning of exactly one digest of {0}; see `roadstead tag history`")]
+    NoDigest(String, String),
+    #[error(
+        "no cooldown holds this digest of {0}; `roadstead cache warm` looks for a new one, and --team selects the rules of a team"
+    )]
+    NotHeld(String),
+    #[error("{0} is not pinned; see `roadstead rule list`")]
+    NotPinned(String),
+    #[error("{0}")]
+    Rule(String),
+}
+
+impl From<TagError> for ClientError {
+    fn from(error: TagError) -> Self {
+        Self::Command(error.into())
+    }
+}
+
+pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+    let (Command::History(image) | Command::Unpin(image) | Command::Pin { image, .. } | Command::Release { image, .. }) =
+        &command;
+    let (registry, names) =
+        ImageNames::load(api).await?.in_registry(image.registry.clone(), std::slice::from_ref(&image.image)).await?;
+    let query = ExplanationQuery { registry_id: registry.id(), image: names[0].clone(), team: image.team.clone() };
+    let explain = async || api.call(format!("look up {}", query.image), v1::EXPLAIN.fields(&query)).await;
+    let explained = explain().await?;
+    let Some(change) = change(&command, &explained)? else { return Ok(output(explained, "")) };
+    rule::change(api, registry.id(), change).await?;
+    let done = match command {
+        Command::Pin { .. } => "The tag is pinned. `roadstead tag unpin` ends that.\n\n",
+        Command::Unpin(_) => "The pin was removed.\n\n",
+        _ => "The digest is released.\n\n",
+    };
+    Ok(output(explain().await?, done))
+}
+
+fn name(explained: &Explanation) -> String {
+    let separator = if explained.reference.contains(':') { '@' } else { ':' };
+    cell(format_args!("{}{separator}{}", explained.repository, explained.reference))
+}
+
+/// The change of the rules that a command makes.
+fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>, TagError> {
+    let history = &explained.by_rules.history;
+    let named = |start: &String| {
+        let mut found = history.iter().filter(|seen| {
+            seen.digest.starts_with(start) || seen.digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(start))
+        });
+        found.next().filter(|_| found.next().is_none()).ok_or_else(|| TagError::NoDigest(name(explained), cell(start)))
+    };
+    let image = RuleFields { image: &explained.repository, ..RuleFields::default() };
+    let (effect, fields) = match command {
+        Command::History(_) => return Ok(None),
+        Command::Unpin(_) => {
+            let pin = explained.by_rules.selected_by.as_ref().filter(|one| one.rule.effect == Effect::Pin);
+            let pin = pin.ok_or_else(|| TagError::NotPinned(name(explained)))?;
+            return Ok(Some(RuleChange { add: Vec::new(), remove: vec![pin.rule.to_string()] }));
+        }
+        Command::Pin { digest, reason, until, .. } => {
+            let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
+            let before = || history.get(served + 1).ok_or_else(|| TagError::NoEarlier(name(explained)));
+            let digest = &digest.as_ref().map_or_else(before, named)?.digest;
+            let until = until.as_deref().unwrap_or_default();
+            (
+                domain::Effect::Pin,
+                RuleFields { tag: &explained.reference, digest, reason: reason.as_str(), until, ..image },
+            )
+        }
+        Command::Release { digest, reason, .. } => {
+            let seen = digest.as_ref().map(named).transpose()?.or(history.first());
+            // A strict cooldown also holds an image that is named by its digest, and has no tag.
+            let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
+            let digest = seen.filter(|seen| seen.held_until.is_some()).map(|seen| &seen.digest).or(by_digest);
+            let digest = digest.ok_or_else(|| TagError::NotHeld(name(explained)))?;
+            (domain::Effect::Release, RuleFields { digest, reason: reason.as_ref().map_or("", Note::as_str), ..image })
+        }
+    };
+    let rule = domain::Rule::parse(effect, &fields).map_err(TagError::Rule)?;
+    Ok(Some(RuleChange { add: vec![Rule::from(&rule)], remove: Vec::new() }))
+}
+
+fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
+    let mut text = format!("{done}{}", name(&explained));
+    text.extend(explained.by_rules.replaces.as_ref().map(|requested| format!(", which replaces {}", cell(requested))));
+    text.extend(
+        explained.by_rules.selected_by.as_ref().map(|one| format!("\nRule {}: {}", one.index, cell(&one.rule))),
+    );
+    text.extend(explained.refused.as_ref().map(|reason| format!("\nRefused: {}", cell(reason))));
+    text.push_str("\n\n");
+    let has_none = explained.by_rules.history.is_empty();
+    text.push_str(&if has_none {
+        "No history: it begins with the first pull of a tag.\n".to_owned()
+    } else {
+        history(&explained)
+    });
+    CommandOutput::new(text, explained.into_json())
+}
+
+/// The history as a table.
+fn history(explained: &Explanation) -> String {
+    let line = |(position, seen): (usize, &TagDigest)| {
+        let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();
+        let held = seen.held_until.as_ref().map(|until| format!("held until {}", time(until)));
+        let states = [(position == 0).then(|| "current".to_owned()), is_served.then(|| "served".to_owned()), held];
+        vec![cell(&seen.digest), time(&seen.first_seen_at), states.into_iter().flatten().collect::<Vec<_>>().join(", ")]
+    };
+    aligned(&["DIGEST", "FIRST SEEN", "STATE"], explained.by_rules.history.iter().enumerate().map(line))
+}

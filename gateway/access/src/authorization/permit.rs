@@ -1,0 +1,268 @@
+//! The permission to pull one repository, and the permits for the other images that its name may stand for.
+
+use std::sync::Arc;
+
+use roadstead_base::limits::concurrency::{ClientKey, RequestSlots, Requester};
+use roadstead_base::metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
+use roadstead_base::telemetry::steps;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::{Effect, ImageRules, Notice, RegistryRule};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::records::story::Step;
+
+use super::allowed_upstreams;
+use super::denial::Denial;
+
+/// Permission to pull one repository of one virtual registry.
+#[derive(Debug, Clone)]
+pub struct Permit {
+    registry: Arc<RegistryView>,
+    repository: RepositoryName,
+    namespace: Option<Namespace>,
+    client: ClientKey,
+    /// The slots of the client's request.
+    held: Option<RequestSlots>,
+    /// The rule that excluded an upstream, or all of them.
+    denial: Option<Arc<Denial>>,
+    other_owner: Option<Arc<UpstreamView>>,
+    /// The whole registry, if the name may also stand for another image.
+    whole: Option<Arc<RegistryView>>,
+    may_be_official: bool,
+    rules: ImageRules,
+    replaced: Option<Arc<Replaced>>,
+    /// The configuration that allows it.
+    revision: Revision,
+}
+
+/// How a permit came to be for another image than the requested one.
+#[derive(Debug)]
+pub struct Replaced {
+    /// The repository that the rule has matched.
+    pub repository: RepositoryName,
+    /// The tag of the replacement. `None` for a request by digest.
+    tag: Option<Tag>,
+    notice: Notice,
+    rule: usize,
+}
+
+impl Permit {
+    /// Applies the rules of the upstreams to a name. `None` if no upstream serves the host.
+    pub(super) fn new(
+        whole: &Arc<RegistryView>,
+        namespace: Option<&Namespace>,
+        repository: RepositoryName,
+        tag: Option<&Tag>,
+        rules: ImageRules,
+        revision: Revision,
+    ) -> Option<Self> {
+        let registry = whole.for_host(namespace)?;
+        let other_owner = allowed_upstreams::other_owner(registry, &repository).cloned();
+        let substitute =
+            namespace.and_then(|namespace| allowed_upstreams::substitute(whole, namespace, registry, &repository));
+        let (registry, denial) = allowed_upstreams::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
+        let may_be_official = whole.registry.official_images && namespace.is_none() && repository.has_one_segment();
+        Some(Self {
+            registry,
+            repository,
+            namespace: namespace.cloned(),
+            client: ClientKey::Background,
+            held: None,
+            denial: denial.map(Arc::new),
+            other_owner,
+            whole: (may_be_official || rules.replacing().next().is_some()).then(|| Arc::clone(whole)),
+            may_be_official,
+            rules,
+            replaced: None,
+            revision,
+        })
+    }
+
+    /// Applies the rules of the registry. If one denies the image, the permit has no upstream.
+    #[must_use]
+    pub(super) fn by_registry_rules(self, whole: &Arc<RegistryView>, tag: Option<&Tag>) -> Self {
+        let Some(rule) = self.rules.verdict(tag) else { return self };
+        if rule.rule.effect == Effect::Replace
+            && let Some(replacement) = self.replacement(whole, rule, &self.repository, tag)
+        {
+            return replacement;
+        }
+        let upstreams = &self.registry.upstreams;
+        let is_official = self.repository.as_str().starts_with("library/");
+        let hub = upstreams.iter().find(|view| is_official && view.upstream.settings.is_docker_hub());
+        let source = hub.or(upstreams.last()).map(|view| view.upstream.id).or_else(|| self.denial.as_ref()?.source());
+        let denial = Some(Arc::new(Denial::of_registry(rule, source)));
+        Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, may_be_official: false, ..self }
+    }
+
+    /// The permit for the image that a rule puts in the place of `repository`. It never falls back to an official image, which may
+    /// be the one that it replaces.
+    fn replacement(
+        &self,
+        whole: &Arc<RegistryView>,
+        rule: &RegistryRule,
+        repository: &RepositoryName,
+        requested: Option<&Tag>,
+    ) -> Option<Self> {
+        let name = rule.replacement(repository)?;
+        let (host, target) = whole.split_host(&name).map_or((None, name), |(host, target)| (Some(host), target));
+        let tag = requested.map(|tag| rule.replacement_tag().unwrap_or(tag));
+        let rules = self.rules.of_replacement(&target);
+        let permit = Self::new(whole, whole.limiting(host.as_ref()), target, tag, rules, self.revision)?;
+        let mut permit = permit.by_registry_rules(whole, tag).for_client(self.client.clone(), self.held.clone());
+        if let Some(denial) = permit.denial.as_mut().filter(|_| permit.registry.upstreams.is_empty()) {
+            Arc::make_mut(denial).replacement = Some(tagged(&permit.repository, tag));
+        }
+        let notice = self.rules.warning(requested).map_or(&rule.notice, |(_, notice)| notice).clone();
+        let replaced = Replaced { repository: repository.clone(), tag: tag.cloned(), notice, rule: rule.number };
+        Some(Self { whole: None, may_be_official: false, replaced: Some(Arc::new(replaced)), ..permit })
+    }
+
+    /// The permits for the images that replace tags of this name. A client requests their platforms, layers and signatures by digest,
+    /// and under this name.
+    pub fn replacements(&self) -> Vec<Self> {
+        let mut permits: Vec<Self> = Vec::new();
+        let Some(whole) = self.whole.as_ref().filter(|whole| !whole.registry.rules.is_empty()) else { return permits };
+        let official = self.repository.official().filter(|_| self.may_be_official);
+        let rules = official.iter().fold(self.rules.clone(), ImageRules::with_name);
+        for (rule, name) in rules
+            .replacing()
+            .flat_map(|rule| [&self.repository].into_iter().chain(&official).map(move |name| (rule, name)))
+        {
+            let Some(new) = self.replacement(whole, rule, name, None) else { continue };
+            let includes = |known: &Self| {
+                known.repository == new.repository
+                    && new.registry.upstreams.iter().all(|view| known.allows(view.upstream.id))
+            };
+            if !new.registry.upstreams.is_empty() && !includes(self) && !permits.iter().any(includes) {
+                permits.push(new);
+            }
+        }
+        permits
+    }
+
+    /// Set if the permit is for the image that replaces the requested one.
+    pub fn replaced(&self) -> Option<&Replaced> {
+        self.replaced.as_deref()
+    }
+
+    /// The reference to serve for the requested one, if a replacement has another tag.
+    pub fn other_reference(&self, requested: &Reference) -> Option<Reference> {
+        let tag = self.replaced.as_ref()?.tag.as_ref();
+        tag.filter(|tag| requested.tag().is_some_and(|requested| requested != *tag)).cloned().map(Reference::Tag)
+    }
+
+    /// The rules of the registry for this client and repository, at the time of the request.
+    pub fn rules(&self) -> &ImageRules {
+        &self.rules
+    }
+
+    /// What the client is told with a manifest. `chosen` is the notice of a pin or a cooldown; a warning is more urgent.
+    pub fn notice<'a>(&'a self, reference: &Reference, chosen: Option<&'a Notice>) -> Option<&'a Notice> {
+        let warning = self.rules.warning(reference.tag()).map(|(_, notice)| notice);
+        let replaced = self.replaced.as_ref().filter(|replaced| replaced.tag.is_some());
+        warning.or(replaced.map(|replaced| &replaced.notice)).or(chosen)
+    }
+
+    /// The registry, with the allowed upstreams in lookup order.
+    pub fn registry(&self) -> &RegistryView {
+        &self.registry
+    }
+
+    pub fn group(&self) -> GroupId {
+        self.registry.registry.group
+    }
+
+    /// The namespace that the client named, if any.
+    pub fn namespace(&self) -> Option<&Namespace> {
+        self.namespace.as_ref()
+    }
+
+    /// A permit for the same repository, reduced to one upstream of the registry.
+    #[must_use]
+    pub fn at(&self, upstream: &Arc<UpstreamView>) -> Self {
+        let registry = Arc::new(RegistryView::narrowed(&self.registry.registry, &self.registry.label, upstream));
+        let repository = self.repository.clone();
+        Self {
+            registry,
+            repository,
+            namespace: self.namespace.clone(),
+            denial: None,
+            whole: None,
+            may_be_official: false,
+            ..self.clone()
+        }
+    }
+
+    /// Whether the name is one word, in a registry that serves official images under such names.
+    pub fn may_be_official(&self) -> bool {
+        self.may_be_official
+    }
+
+    /// The permit for the official image that the name means if no upstream has it as it is. If a rule denies that image, the permit
+    /// has no upstream.
+    pub fn official(&self, tag: Option<&Tag>) -> Option<Self> {
+        let whole = self.whole.as_ref().filter(|_| self.may_be_official)?;
+        let repository = self.repository.official()?;
+        let namespace = whole.limiting(Some(&Namespace::docker_hub())).cloned();
+        let (registry, denial) =
+            allowed_upstreams::official(whole, namespace.as_ref(), [&self.repository, &repository], tag)?;
+        let denial = denial.map(Arc::new);
+        let rules = self.rules.clone().with_name(&repository);
+        let permit = Self { registry, repository, namespace, denial, rules, ..self.clone() };
+        Some(Self { other_owner: None, whole: None, may_be_official: false, ..permit }.by_registry_rules(whole, tag))
+    }
+
+    /// The same permit for a client, which takes turns with others in queues. Without, it is for background work.
+    #[must_use]
+    pub fn for_client(self, client: ClientKey, held: Option<RequestSlots>) -> Self {
+        Self { client, held, ..self }
+    }
+
+    pub fn requester(&self) -> Requester {
+        let registry = Some(self.registry_id());
+        Requester { group: self.group(), client: self.client.clone(), registry, slots: self.held.clone() }
+    }
+
+    /// The rule that excluded an upstream. If no other upstream has the image, this is the reason to report.
+    pub fn denial(&self) -> Option<&Arc<Denial>> {
+        self.denial.as_ref()
+    }
+
+    /// An upstream that is not asked because it owns other images.
+    pub fn other_owner(&self) -> Option<&UpstreamView> {
+        self.other_owner.as_deref()
+    }
+
+    pub fn repository(&self) -> &RepositoryName {
+        &self.repository
+    }
+
+    pub fn registry_id(&self) -> RegistryId {
+        self.registry.registry.id
+    }
+
+    /// Whether the configuration is still the one that allows the pull.
+    pub fn is_current(&self, snapshot: &Snapshot) -> bool {
+        self.revision == snapshot.revision
+    }
+
+    /// The decision as steps of a pull.
+    pub fn steps(&self) -> Vec<Step> {
+        let allowed = steps::allowed(self.registry.upstreams.iter().map(|view| view.upstream.settings.name.as_str()));
+        let replaced = self.replaced.as_deref().map(|Replaced { repository, tag, rule, .. }| {
+            steps::replaced(repository.as_str(), &tagged(&self.repository, tag.as_ref()), *rule)
+        });
+        replaced.into_iter().chain([allowed]).chain(self.denial().map(steps::excluded)).collect()
+    }
+
+    /// Whether an upstream may be used.
+    pub fn allows(&self, upstream: UpstreamId) -> bool {
+        self.registry.upstreams.iter().any(|view| view.upstream.id == upstream)
+    }
+}
+
+fn tagged(repository: &RepositoryName, tag: Option<&Tag>) -> String {
+    tag.map_or_else(|| repository.to_string(), |tag| format!("{repository}:{tag}"))
+}

@@ -1,0 +1,69 @@
+//! What pins, cooldowns and warnings do to the pull that is explained. A pull decides by the same functions.
+
+use roadstead_access::authorization::{Denial, Permit};
+use roadstead_api::{DecidingRule, Rule, RuleOutcome, TagDigest};
+use roadstead_base::telemetry::steps;
+use roadstead_proto::cache::tag_history::{DigestTags, SeenDigest};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::rule::{Effect, time_text};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::records::story::Step;
+
+#[derive(Default)]
+pub(super) struct ByRules {
+    pub(super) outcome: RuleOutcome,
+    /// Set if a rule selects the digest.
+    pub(super) digest: Option<Digest>,
+    pub(super) is_pinned: bool,
+    pub(super) denial: Option<Denial>,
+    pub(super) steps: Vec<Step>,
+}
+
+impl ByRules {
+    /// `history` is that of the tag at `upstream`.
+    pub(super) fn of_tag(permit: &Permit, tag: &Tag, upstream: Option<UpstreamId>, history: &[SeenDigest]) -> Self {
+        let rules = permit.rules();
+        let chosen = rules.choose(tag, history);
+        let choice = chosen.ok().flatten();
+        let digest = choice.map(|choice| choice.digest);
+        let held_until = |seen: &SeenDigest| rules.held_until(tag, seen).filter(|_| Some(seen.digest) != digest);
+        let rule =
+            choice.map(|choice| choice.rule).or_else(|| rules.deciding(Effect::Cooldown, Some(tag), rules.now()));
+        let notice = permit.notice(&Reference::Tag(tag.clone()), choice.and_then(|choice| choice.notice()));
+        let shown = |seen: &SeenDigest| TagDigest {
+            digest: seen.digest.to_string(),
+            first_seen_at: seen.first_seen_at.into(),
+            held_until: held_until(seen).map(Into::into),
+        };
+        let newer = history.iter().take_while(|seen| Some(seen.digest) != digest);
+        let held = newer.filter_map(|seen| Some(steps::held(seen.digest, &time_text(held_until(seen)?))));
+        Self {
+            outcome: RuleOutcome {
+                replaces: None,
+                selected_by: rule.map(|one| DecidingRule { index: one.number, rule: Rule::from(&one.rule) }),
+                warning: notice.map(|notice| notice.text().to_owned()),
+                history: history.iter().map(shown).collect(),
+            },
+            digest,
+            is_pinned: rule.is_some_and(|one| one.rule.effect == Effect::Pin),
+            denial: chosen.err().zip(upstream).map(|(held, upstream)| Denial::of_cooldown(held, upstream)),
+            steps: choice
+                .map(|choice| steps::chosen(choice.rule, choice.digest))
+                .into_iter()
+                .chain(held.take(1))
+                .collect(),
+        }
+    }
+
+    pub(super) fn of_digest(permit: &Permit, manifest: SeenDigest, tags: Option<&DigestTags>) -> Self {
+        let chosen = tags.map_or(Ok(None), |tags| permit.rules().choose_digest(manifest, tags));
+        let notice = permit.notice(&Reference::Digest(manifest.digest), chosen.ok().flatten());
+        let upstream = permit.registry().upstreams.first().map(|view| view.upstream.id);
+        Self {
+            outcome: RuleOutcome { warning: notice.map(|notice| notice.text().to_owned()), ..RuleOutcome::default() },
+            denial: chosen.err().zip(upstream).map(|(held, upstream)| Denial::of_cooldown(held, upstream)),
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The history of a tag, and pins.
+
+use futures::StreamExt as _;
+use roadstead_loadtest::index::Index;
+use roadstead_loadtest::registry::Fault;
+use serde_json::json;
+
+use super::{DAY, RULES, SHOP, image};
+use crate::management_api::ManagementWorld;
+use crate::support::world::{blob, eventually};
+
+/// `app:1` has pointed to image 1, and points to image 2.
+async fn with_two_digests() -> ManagementWorld {
+    let office = ManagementWorld::open().await;
+    for seed in [1, 2] {
+        assert_eq!(office.pull_after_a_night_with(&image(seed)).await, image(seed).digest());
+    }
+    office
+}
+
+fn pin() -> String {
+    format!("pin app:1 to {}", image(1).digest())
+}
+
+#[tokio::test]
+async fn the_history_has_each_digest_with_its_first_time_and_outlasts_a_restart() {
+    let mut office = with_two_digests().await;
+    office.world.restart().await;
+    let history = json!([
+        { "digest": image(2).digest(), "first_seen_at": "1970-01-03T00:16:40.000Z", "held_until": null },
+        { "digest": image(1).digest(), "first_seen_at": "1970-01-02T00:16:40.000Z", "held_until": null },
+    ]);
+    assert_eq!(office.explained("app:1").await["history"], history);
+}
+
+#[tokio::test]
+async fn a_roll_back_reaches_three_gateways_and_a_running_pull_finishes() {
+    let office = with_two_digests().await;
+    let newest = Index::of_platforms(30, &[("linux", "amd64")], &[20 << 20]);
+    office.pull_after_a_night_with(&newest).await;
+    let others = [office.world.gateway_named("b").await, office.world.gateway_named("c").await];
+    let gateways = [&office.world.base(), others[0].base(), others[1].base()];
+    for gateway in gateways {
+        assert_eq!(office.request_at(gateway, SHOP, "app/manifests/1").await.digest(), newest.digest());
+    }
+    let platform = &newest.images()[0];
+    let mut running = office.world.begin(&blob("app", platform.layers()[0].digest())).await.bytes_stream();
+    let mut received = running.next().await.unwrap().unwrap().len();
+
+    office.add_rule(&pin()).await;
+    // The clock stands still, so nothing that a gateway has cached expires.
+    for gateway in gateways {
+        let served = async || office.request_at(gateway, SHOP, "app/manifests/1").await.digest();
+        eventually("the gateway serves the pin", async || served().await == image(1).digest()).await;
+    }
+    while let Some(chunk) = running.next().await {
+        received += chunk.unwrap().len();
+    }
+    assert_eq!(received, 20 << 20);
+    assert_eq!(office.request_as(SHOP, &format!("app/manifests/{}", platform.digest())).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_pin_needs_no_upstream_and_is_not_evicted() {
+    let mut office = with_two_digests().await;
+    office.add_rule(&pin()).await;
+    office.evict_all().await;
+    assert_eq!([office.is_stored(&image(1)).await, office.is_stored(&image(2)).await], [true, false]);
+
+    office.world.restart().await;
+    office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+    office.world.clock.advance(20 * DAY);
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let explained = office.explained("app:1").await;
+    assert_eq!([&explained["digest"], &explained["freshness"]], [image(1).digest(), "fresh"]);
+}
+
+#[tokio::test]
+async fn a_pin_ends_at_its_time_and_the_history_goes_on_meanwhile() {
+    let office = with_two_digests().await;
+    let pinned = json!({ "effect": "pin", "image": "app", "tag": "1", "digest": image(1).digest(), "until": "1970-01-05", "reason": "bad build" });
+    office.maintainer().patch(RULES, json!({ "add": [pinned] })).await;
+    let added = &office.audited("kind=change", "rules").await[0]["rules"]["added"][0];
+    assert_eq!(*added, format!("{} until 1970-01-05 (bad build)", pin()));
+
+    office.world.upstream().push("app", "1", &image(3));
+    office.world.clock.advance(DAY);
+    let answer = office.pull_as(SHOP, "app:1").await;
+    assert!(answer.digest() == image(1).digest() && answer.header("warning").contains("bad build"), "{answer:?}");
+    office.until_recorded(&image(3)).await;
+
+    office.world.clock.advance(DAY);
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
+    assert_eq!(
+        office.maintainer().patch(RULES, json!({ "add": [] })).await.body,
+        json!([]),
+        "the next change drops it"
+    );
+}

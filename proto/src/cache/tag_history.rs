@@ -1,0 +1,123 @@
+//! The digests that a tag has pointed to.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::configuration::registry::UpstreamId;
+use crate::image::digest::Digest;
+use crate::image::name::{RepositoryName, Tag};
+use crate::limits;
+use crate::time::Timestamp;
+
+/// Most digests in a history: a tag that moves every night has all of them for the longest cooldown. The row of a tag then has 2 kB.
+const HISTORY_MAX: usize = 50;
+/// The most recent digests are always kept, because a roll-back goes to one of them.
+const RECENT: usize = 10;
+
+/// A digest, and when Roadstead first saw the tag point to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SeenDigest {
+    pub digest: Digest,
+    pub first_seen_at: Timestamp,
+}
+
+/// The digests of a tag, each once. The current one is the first, and the one before it the second. Clones share them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TagHistory(Arc<[SeenDigest]>);
+
+/// Asks which tags have pointed to a manifest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DigestTagsQuery {
+    pub upstreams: Vec<UpstreamId>,
+    pub repository: RepositoryName,
+    pub digest: Digest,
+}
+
+/// The response to a [`DigestTagsQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DigestTags {
+    pub tags: Vec<DigestTag>,
+}
+
+/// The manifest itself or an index that names it, as the history of a tag has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DigestTag {
+    /// `None` for an index that no tag has pointed to. Its time is then that of its first download.
+    pub tag: Option<Tag>,
+    pub digest: Digest,
+    pub first_seen_at: Timestamp,
+    /// Whether no digest in the history is older.
+    pub is_first: bool,
+}
+
+impl TagHistory {
+    /// The history after the tag was seen to point to a digest. A digest that returns keeps its time.
+    #[must_use]
+    pub fn with(&self, current: SeenDigest) -> Self {
+        if self.first().is_some_and(|first| first.digest == current.digest) {
+            return self.clone();
+        }
+        let known = self.iter().find(|seen| seen.digest == current.digest).copied();
+        let others = self.iter().filter(|seen| seen.digest != current.digest).copied();
+        let mut digests: Vec<_> = [known.unwrap_or(current)].into_iter().chain(others).collect();
+        if digests.len() > HISTORY_MAX {
+            digests.remove(least_needed(&digests, current.first_seen_at));
+        }
+        Self(digests.into())
+    }
+}
+
+/// The position of the digest to forget. The last one stays while a cooldown may need it. A tag that moves every hour would otherwise
+/// never have one that is old enough, so its history is thinned out instead.
+fn least_needed(digests: &[SeenDigest], now: Timestamp) -> usize {
+    let last = digests.len() - 1;
+    if now.since(digests[last - 1].first_seen_at) >= limits::COOLDOWN_MAX {
+        return last;
+    }
+    let gap = |at: &usize| digests[at - 1].first_seen_at.distance(digests[at + 1].first_seen_at);
+    (RECENT..last).min_by_key(gap).unwrap_or(last)
+}
+
+impl Deref for TagHistory {
+    type Target = [SeenDigest];
+
+    fn deref(&self) -> &[SeenDigest] {
+        &self.0
+    }
+}
+
+impl FromIterator<SeenDigest> for TagHistory {
+    fn from_iter<I: IntoIterator<Item = SeenDigest>>(digests: I) -> Self {
+        Self(digests.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3600 * 1000;
+
+    fn seen(number: u64, hour: u64) -> SeenDigest {
+        SeenDigest { digest: Digest::sha256(&number.to_be_bytes()), first_seen_at: Timestamp(hour * HOUR) }
+    }
+
+    #[test]
+    fn a_digest_that_returns_is_the_current_one_with_its_first_time() {
+        let history = TagHistory::default().with(seen(1, 1)).with(seen(2, 2)).with(seen(2, 3)).with(seen(1, 4));
+        assert_eq!(*history, [seen(1, 1), seen(2, 2)]);
+    }
+
+    #[test]
+    fn a_tag_that_moves_every_hour_has_a_digest_for_every_cooldown() {
+        let mut history = TagHistory::default();
+        for hour in 0..100 * 24 {
+            history = history.with(seen(hour, hour));
+            assert!(history.len() <= HISTORY_MAX);
+            for cooldown in [1, 9, 72, 30 * 24].into_iter().filter(|cooldown| *cooldown <= hour) {
+                let age = history.iter().map(|seen| hour - seen.first_seen_at.0 / HOUR).find(|age| *age >= cooldown);
+                assert!(age.is_some_and(|age| age <= cooldown + 48), "{age:?} for {cooldown} h at {hour}");
+            }
+        }
+    }
+}

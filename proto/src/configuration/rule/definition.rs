@@ -1,0 +1,280 @@
+//! The fields of a rule, and their validation.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::patterns::{ImagePattern, Replacement, TagPattern, TeamPattern};
+use crate::day::Day;
+use crate::image::digest::Digest;
+use crate::image::pattern::{PatternInput, Specificity};
+use crate::limits;
+use crate::time::Timestamp;
+
+/// Most teams of a rule. Each is evaluated on every pull.
+const TEAMS_MAX: usize = 50;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Effect {
+    /// At a registry, it is only an exception to the rules that deny, replace or warn.
+    Allow,
+    Deny,
+    /// Serves the image with a warning.
+    Warn,
+    /// Answers a tag with the image `instead`.
+    Replace,
+    /// Answers a tag with `digest`.
+    Pin,
+    /// Answers a tag with the newest digest that has been known for `delay`.
+    Cooldown,
+    /// Ends the cooldown of `digest`.
+    Release,
+}
+
+/// A one-line text that is shown to clients: the reason of a rule, or the image to use instead.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Note(String);
+
+/// The text is not a valid [`Note`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("must be one line of 1 to {} characters", limits::RULE_NOTE_MAX)]
+pub struct NoteError;
+
+/// A rule of a registry or an upstream.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Rule {
+    pub effect: Effect,
+    /// The images that it applies to.
+    pub image: ImagePattern,
+    /// The tags that it applies to; `None` means all tags, and digests.
+    pub tag: Option<TagPattern>,
+    /// The image to use instead. It is only advice, except with [`Effect::Replace`].
+    pub instead: Option<Note>,
+    /// Why the rule exists.
+    pub reason: Option<Note>,
+    /// The clients that it applies to; empty means all.
+    pub teams: Vec<TeamPattern>,
+    /// Before this time, the rule only warns.
+    pub from: Option<Timestamp>,
+    /// From this time, the rule has no effect.
+    pub until: Option<Timestamp>,
+    /// Only for a pin and a release.
+    pub digest: Option<Digest>,
+    /// Only for a cooldown; at most [`limits::COOLDOWN_MAX`].
+    pub delay: Option<Duration>,
+    /// Whether a cooldown also holds the first digest of a tag, and digests without a tag.
+    pub strict: bool,
+}
+
+/// The fields of a [`Rule`] as texts. An empty text means that the field is not set, because forms cannot express it otherwise.
+#[derive(Debug, Clone, Default)]
+pub struct RuleFields<'a> {
+    pub image: &'a str,
+    pub tag: &'a str,
+    pub instead: &'a str,
+    pub reason: &'a str,
+    pub teams: Vec<&'a str>,
+    /// A date, or a time of RFC 3339 in UTC, like `until`.
+    pub from: &'a str,
+    pub until: &'a str,
+    pub digest: &'a str,
+    /// Such as `3d`.
+    pub delay: &'a str,
+    pub strict: bool,
+}
+
+/// Why rules cannot be those of an upstream or a registry.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RulesError {
+    #[error("are more than {0}")]
+    TooMany(usize),
+    /// The rule with this number, counted from 1.
+    #[error("rule {0}: {1}")]
+    Rule(usize, String),
+}
+
+/// How specific a rule is; the greatest decides.
+pub(super) type Precedence = (Specificity, TagSpecificity, bool, Option<Timestamp>, bool, bool);
+
+/// A single tag is narrower than a tag pattern, which is narrower than all tags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TagSpecificity {
+    All,
+    Some(Specificity),
+    One,
+}
+
+impl Effect {
+    pub const ALL: [Self; 7] =
+        [Self::Allow, Self::Deny, Self::Warn, Self::Replace, Self::Pin, Self::Cooldown, Self::Release];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Allow => "allow",
+            Self::Deny => "deny",
+            Self::Warn => "warn",
+            Self::Replace => "replace",
+            Self::Pin => "pin",
+            Self::Cooldown => "cooldown",
+            Self::Release => "release",
+        }
+    }
+
+    /// Of the matching rules whose effects compete, one decides.
+    pub(super) fn competes_with(self, other: Self) -> bool {
+        let is_about_name = |effect| matches!(effect, Self::Allow | Self::Deny | Self::Replace);
+        self == other || (is_about_name(self) && is_about_name(other))
+    }
+}
+
+impl Note {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for Note {
+    type Err = NoteError;
+
+    fn from_str(text: &str) -> Result<Self, NoteError> {
+        let fits = text.chars().count() <= limits::RULE_NOTE_MAX;
+        let valid = fits && !text.trim().is_empty() && !text.contains(char::is_control);
+        if valid { Ok(Self(text.to_owned())) } else { Err(NoteError) }
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let time = || Some(humantime::parse_rfc3339_weak(text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000);
+    let parsed = text.parse().map(Day::start).ok().or_else(|| time().map(Timestamp));
+    parsed.ok_or("must be a date or a time in UTC, such as 2027-01-15 or 2027-01-15T08:00:00Z")
+}
+
+fn parse_delay(text: &str) -> Result<Duration, &'static str> {
+    let delay = humantime::parse_duration(text).ok().filter(|delay| delay.subsec_nanos() == 0);
+    delay.ok_or("must be a duration, such as 3d or 12h")
+}
+
+impl Rule {
+    /// A rule for all tags and all clients, without an end.
+    pub fn new(effect: Effect, image: ImagePattern) -> Self {
+        Self {
+            effect,
+            image,
+            tag: None,
+            instead: None,
+            reason: None,
+            teams: Vec::new(),
+            from: None,
+            until: None,
+            digest: None,
+            delay: None,
+            strict: false,
+        }
+    }
+
+    /// Parses and validates a rule.
+    ///
+    /// # Errors
+    /// With the name of the field and the reason: `image can't be blank`.
+    pub fn parse(effect: Effect, fields: &RuleFields<'_>) -> Result<Self, String> {
+        type Parse<T, E> = fn(&str) -> Result<T, E>;
+        fn required<T, E: fmt::Display>(name: &str, text: &str, parse: Parse<T, E>) -> Result<T, String> {
+            parse(text).map_err(|error| format!("{name} {error}"))
+        }
+        fn optional<T, E: fmt::Display>(name: &str, text: &str, parse: Parse<T, E>) -> Result<Option<T>, String> {
+            (!text.is_empty()).then(|| required(name, text, parse)).transpose()
+        }
+        if fields.teams.len() > TEAMS_MAX {
+            return Err(format!("teams are more than {TEAMS_MAX}"));
+        }
+        let parse_digest = |text: &str| text.parse().map_err(|_| "must be sha256: and 64 hexadecimal digits");
+        let rule = Self {
+            effect,
+            image: required("image", fields.image, str::parse)?,
+            tag: optional("tag", fields.tag, str::parse)?,
+            instead: optional("instead", fields.instead, str::parse)?,
+            reason: optional("reason", fields.reason, str::parse)?,
+            teams: fields.teams.iter().map(|team| required("teams", team, str::parse)).collect::<Result<_, _>>()?,
+            from: optional("from", fields.from, parse_time)?,
+            until: optional("until", fields.until, parse_time)?,
+            digest: optional("digest", fields.digest, parse_digest)?,
+            delay: optional("delay", fields.delay, parse_delay)?,
+            strict: fields.strict,
+        };
+        rule.check().map(|_| rule)
+    }
+
+    /// Checks that the fields fit the effect, and returns the replacement if it has one.
+    pub(super) fn check(&self) -> Result<Option<Replacement>, String> {
+        let effect = self.effect;
+        let has_digest = matches!(effect, Effect::Pin | Effect::Release);
+        let is_cooldown = effect == Effect::Cooldown;
+        for (field, is_set, is_required, is_allowed) in [
+            ("instead", self.instead.is_some(), effect == Effect::Replace, true),
+            ("tag", self.tag.is_some(), effect == Effect::Pin, effect != Effect::Release),
+            ("digest", self.digest.is_some(), has_digest, has_digest),
+            ("delay", self.delay.is_some(), is_cooldown, is_cooldown),
+            ("strict", self.strict, false, is_cooldown),
+        ] {
+            match is_set {
+                false if is_required => return Err(format!("{field} is required for the effect {}", effect.name())),
+                true if !is_allowed => return Err(format!("{field} does not belong to the effect {}", effect.name())),
+                _ => {}
+            }
+        }
+        if has_digest && (self.image.as_str().contains('*') || self.tag.iter().any(|tag| !tag.0.is_exact())) {
+            return Err(format!("image must be one image, without wildcards, for the effect {}", effect.name()));
+        }
+        if self.delay > Some(limits::COOLDOWN_MAX) {
+            return Err(format!("delay must be at most {} days", limits::COOLDOWN_MAX.as_secs() / (24 * 3600)));
+        }
+        if self.until.is_some() && self.until <= self.from {
+            return Err("until must be later than from".to_owned());
+        }
+        let target = self.instead.as_ref().filter(|_| effect == Effect::Replace);
+        let replacement = target.map(|target| Replacement::parse(target.as_str(), &self.image));
+        replacement.transpose().map_err(|reason| format!("instead {reason}"))
+    }
+
+    /// Whether the rule has its effect at this time.
+    pub fn is_in_force(&self, at: Timestamp) -> bool {
+        self.from.is_none_or(|from| from <= at) && !self.has_ended(at)
+    }
+
+    pub fn has_ended(&self, now: Timestamp) -> bool {
+        self.until.is_some_and(|until| until <= now)
+    }
+
+    /// Whether both decide the same question for the same clients from the same time, so that a list needs only one of them.
+    pub fn has_subject_of(&self, other: &Self) -> bool {
+        self.effect.competes_with(other.effect)
+            && (&self.image, &self.tag, &self.teams, self.from) == (&other.image, &other.tag, &other.teams, other.from)
+            && (self.effect != Effect::Release || self.digest == other.digest)
+    }
+
+    /// No tag stands for digests, and for the repository as a whole.
+    pub(super) fn matches_tag(&self, tag: Option<&PatternInput<'_>>) -> bool {
+        match (&self.tag, tag) {
+            (_, None) if self.effect == Effect::Replace => false,
+            (None, _) => true,
+            (Some(pattern), Some(tag)) => pattern.0.matches_input(tag),
+            (Some(_), None) => self.effect == Effect::Allow,
+        }
+    }
+
+    pub(super) fn precedence(&self) -> Precedence {
+        let tag = match &self.tag {
+            None => TagSpecificity::All,
+            Some(pattern) if pattern.0.is_exact() => TagSpecificity::One,
+            Some(pattern) => TagSpecificity::Some(pattern.0.specificity()),
+        };
+        let has_teams = !self.teams.is_empty();
+        (self.image.specificity(), tag, has_teams, self.from, self.effect == Effect::Deny, self.effect != Effect::Allow)
+    }
+}

@@ -1,0 +1,178 @@
+//! A rule as one line of text, with all that decides and without the notes.
+//!
+//! ```text
+//! allow IMAGE[:TAG]      replace IMAGE[:TAG] with IMAGE[:TAG]      cooldown IMAGE[:TAG] DELAY [strict]
+//! deny IMAGE[:TAG]       pin IMAGE:TAG to DIGEST                   release IMAGE@DIGEST
+//! warn IMAGE[:TAG]
+//! ```
+//!
+//! Each may be followed by `from TIME`, `until TIME` and `for TEAM, …`, in any order.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::definition::{Effect, Rule, RuleFields};
+use super::patterns::TeamPattern;
+use crate::day::Day;
+use crate::time::Timestamp;
+
+/// The text is not a [`Rule`]. The message continues the text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RuleTextError {
+    #[error(
+        "is not a rule; it begins with allow, deny, warn, replace, pin, cooldown or release, as in 'deny internal/**'"
+    )]
+    Effect,
+    #[error("is not a rule; write `{} {}`, and optionally `from DATE`, `until DATE` and `for TEAM, …`", .0.name(), form(*.0))]
+    Form(Effect),
+    #[error("is not a rule: {0}")]
+    Field(String),
+}
+
+fn form(effect: Effect) -> &'static str {
+    match effect {
+        Effect::Allow | Effect::Deny | Effect::Warn => "IMAGE[:TAG]",
+        Effect::Replace => "IMAGE[:TAG] with IMAGE[:TAG]",
+        Effect::Pin => "IMAGE:TAG to DIGEST",
+        Effect::Cooldown => "IMAGE[:TAG] DELAY [strict]",
+        Effect::Release => "IMAGE@DIGEST",
+    }
+}
+
+/// `2027-01-15` for midnight, otherwise `2027-01-15T08:00:00Z`. It is rounded up to a second.
+pub fn time_text(at: Timestamp) -> String {
+    // The last time that RFC 3339 can express.
+    const LAST_SECOND: u64 = 253_402_300_799;
+    if Day::of(at).start() == at {
+        return Day::of(at).to_string();
+    }
+    let seconds = Duration::from_secs(at.0.div_ceil(1000).min(LAST_SECOND));
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
+}
+
+/// In the largest unit that divides it: `3d`, `36h`.
+pub fn duration_text(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let mut units = [(24 * 3600, 'd'), (3600, 'h'), (60, 'm')].into_iter();
+    let (length, unit) = units.find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / length)
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.effect.name(), self.image.as_str())?;
+        self.tag.iter().try_for_each(|tag| write!(f, ":{}", tag.as_str()))?;
+        match (self.effect, &self.instead, self.digest, self.delay) {
+            (Effect::Replace, Some(target), ..) => write!(f, " with {target}")?,
+            (Effect::Pin, _, Some(digest), _) => write!(f, " to {digest}")?,
+            (Effect::Release, _, Some(digest), _) => write!(f, "@{digest}")?,
+            (.., Some(delay)) => write!(f, " {}{}", duration_text(delay), if self.strict { " strict" } else { "" })?,
+            _ => {}
+        }
+        self.from.iter().try_for_each(|from| write!(f, " from {}", time_text(*from)))?;
+        self.until.iter().try_for_each(|until| write!(f, " until {}", time_text(*until)))?;
+        let teams: Vec<_> = self.teams.iter().map(TeamPattern::as_str).collect();
+        if teams.is_empty() { Ok(()) } else { write!(f, " for {}", teams.join(", ")) }
+    }
+}
+
+impl FromStr for Rule {
+    type Err = RuleTextError;
+
+    fn from_str(text: &str) -> Result<Self, RuleTextError> {
+        let words: Vec<&str> = text.split_whitespace().collect();
+        let effect = Effect::ALL.into_iter().find(|effect| words.first() == Some(&effect.name()));
+        let effect = effect.ok_or(RuleTextError::Effect)?;
+        let malformed = || RuleTextError::Form(effect);
+        let [_, image, rest @ ..] = &words[..] else { return Err(malformed()) };
+        let mut fields = RuleFields { image, ..RuleFields::default() };
+        match (effect, image.split_once(':')) {
+            (Effect::Release, _) => (fields.image, fields.digest) = image.split_once('@').ok_or_else(malformed)?,
+            (_, Some((_, ""))) => return Err(malformed()),
+            (_, Some(parts)) => (fields.image, fields.tag) = parts,
+            (_, None) => {}
+        }
+        let mut rest = rest;
+        match (effect, rest) {
+            (Effect::Replace, ["with", target, after @ ..]) => (fields.instead, rest) = (target, after),
+            (Effect::Pin, ["to", digest, after @ ..]) => (fields.digest, rest) = (digest, after),
+            (Effect::Cooldown, [delay, "strict", after @ ..]) => {
+                (fields.delay, fields.strict, rest) = (delay, true, after)
+            }
+            (Effect::Cooldown, [delay, after @ ..]) => (fields.delay, rest) = (delay, after),
+            (Effect::Replace | Effect::Pin | Effect::Cooldown, _) => return Err(malformed()),
+            _ => {}
+        }
+        let mut teams = String::new();
+        while !rest.is_empty() {
+            match rest {
+                ["from", time, after @ ..] if fields.from.is_empty() => (fields.from, rest) = (time, after),
+                ["until", time, after @ ..] if fields.until.is_empty() => (fields.until, rest) = (time, after),
+                ["for", after @ ..] if teams.is_empty() && !after.is_empty() => {
+                    // The name of a token may have spaces, and these words.
+                    let is_time = |pair: &[&str]| {
+                        matches!(pair[0], "from" | "until") && pair[1].starts_with(|char: char| char.is_ascii_digit())
+                    };
+                    let end = after[1..].windows(2).position(is_time).map_or(after.len(), |at| at + 1);
+                    (teams, rest) = (after[..end].join(" "), &after[end..]);
+                }
+                _ => return Err(malformed()),
+            }
+        }
+        fields.teams = teams.split(',').filter(|_| !teams.is_empty()).collect();
+        Self::parse(effect, &fields).map_err(RuleTextError::Field)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_is_printed_in_one_form_which_is_parsed_again() {
+        let digest = crate::image::digest::Digest::sha256(b"");
+        for (written, printed) in [
+            ("warn  a/**:3.*", "warn a/**:3.*".to_owned()),
+            (
+                "deny a for shop,token:my ci from 2027-01-15T00:00:00Z",
+                "deny a from 2027-01-15 for shop, token:my ci".into(),
+            ),
+            (
+                "replace a/* with b.io/c/*:1 until 2027-01-15T08:00:00Z",
+                "replace a/* with b.io/c/*:1 until 2027-01-15T08:00:00Z".into(),
+            ),
+            ("cooldown ** 72h strict", "cooldown ** 3d strict".into()),
+            ("cooldown a:nightly 90m", "cooldown a:nightly 90m".into()),
+            (&format!("pin a:1 to {digest}"), format!("pin a:1 to {digest}")),
+            (&format!("release a@{digest}"), format!("release a@{digest}")),
+        ] {
+            let rule: Rule = written.parse().unwrap();
+            assert_eq!((rule.to_string(), printed.parse()), (printed, Ok(rule)));
+        }
+    }
+
+    #[test]
+    fn an_error_says_what_to_write() {
+        let digest = crate::image::digest::Digest::sha256(b"");
+        for (text, expected) in [
+            ("forbid a", "it begins with allow"),
+            ("replace a b", "write `replace IMAGE[:TAG] with IMAGE[:TAG]`"),
+            ("deny a for", "write `deny IMAGE[:TAG]`"),
+            ("deny a from monday", "from must be a date"),
+            ("deny a from 2027-01-15 until 2027-01-15", "until must be later"),
+            ("deny a for b,", "teams can't be blank"),
+            ("replace a with b/**", "instead may end with a wildcard only if"),
+            ("replace */a/* with b/*", "instead may end with a wildcard only if"),
+            (&format!("replace a with b@{digest}"), "instead must be an image without a digest"),
+            ("cooldown a 31d", "delay must be at most 30 days"),
+            ("cooldown a 3", "delay must be a duration"),
+            (&format!("pin a to {digest}"), "tag is required"),
+            (&format!("pin a:1.* to {digest}"), "without wildcards"),
+            ("pin a:1 to sha256:12", "digest must be"),
+        ] {
+            let error = text.parse::<Rule>().unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

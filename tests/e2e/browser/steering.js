@@ -1,0 +1,145 @@
+// An operator moves a team to a hardened image, and rolls a tag back. It runs in the directory of the test. Argument: `long` or nothing.
+const assert = require("node:assert/strict");
+const { execSync } = require("node:child_process");
+const { existsSync, readFileSync, renameSync, writeFileSync } = require("node:fs");
+const { open } = require("./browser");
+
+const HOST = "127.0.0.1:8080";
+const run = (line) => execSync(line, { encoding: "utf8", stdio: "pipe" }).trim();
+const tokens = Object.fromEntries(["shop", "data"].map((team) => [team, JSON.parse(run(`roadstead token create ${team} --output json`)).token]));
+for (const [team, token] of Object.entries(tokens)) run(`docker --config ${team} login -u ci -p ${token} ${HOST}`);
+
+// The ID of the image that a team gets: with podman by its name at Docker Hub, and with docker by the prefix.
+function pulled(team) {
+  const prefixed = `${HOST}/all/library/python:3.13`;
+  run(`podman image rm -af; docker image rm -f ${prefixed}`);
+  const id = run(`podman pull -q --authfile ${team}/config.json docker.io/library/python:3.13`);
+  run(`docker --config ${team} pull -q ${prefixed}`);
+  const layers = (client, image) => run(`${client} image inspect -f '{{.RootFS.Layers}}' ${image}`);
+  assert.equal(layers("docker", prefixed), layers("podman", id));
+  return id;
+}
+
+async function story({ newPage, inspect, step }) {
+  const page = await newPage();
+  const click = (name) => page.getByRole("button", { name }).or(page.getByRole("link", { name })).first().click();
+  const headline = (text) => page.getByRole("heading", { level: 1, name: text }).waitFor();
+  const text = (text) => page.getByText(text).first().waitFor();
+  async function reloadUntil(shown) {
+    const deadline = Date.now() + 90_000;
+    while (!(await page.getByText(shown).count())) {
+      assert.ok(Date.now() < deadline, `${shown} does not appear`);
+      await page.reload();
+    }
+  }
+  async function goToDay(days) {
+    writeFileSync("days.new", `+${days}d`);
+    renameSync("days.new", "days");
+    await page.goto("/ui/adoption");
+    await page.getByLabel("Token").fill(readFileSync("roadstead-data/admin-token", "utf8").trim());
+    await click("Sign in");
+    await page.getByRole("button", { name: "Sign out" }).waitFor();
+  }
+  async function addRule() {
+    await click("Add the rule");
+    await page.locator(".notice").waitFor();
+  }
+  const original = pulled("shop");
+
+  await step("the report finds the team that pulls library/python", async () => {
+    assert.equal(pulled("data"), original);
+    await goToDay(0);
+    await reloadUntil("by 2 of 2 teams");
+    await click("token:shop");
+    await headline("“token:shop” has 1 image to replace.");
+  });
+  const teamPage = page.url();
+
+  await step("a rule warns it", async () => {
+    await click(/^Make a rule for/);
+    await text(/It would have warned in \d+.pulls? of 1.account in 1.team/);
+    await addRule();
+    const headers = (team) => run(`curl -sfI -u ci:${tokens[team]} http://${HOST}/v2/library/python/manifests/3.13`);
+    assert.match(headers("shop"), /^warning: 299 - ".*use dhi.io\/python:3.13 instead"/im);
+    assert.doesNotMatch(headers("data"), /warning/i);
+    assert.equal(pulled("shop"), original);
+    await page.goto("/ui/audit");
+    await reloadUntil("with the warning");
+    await inspect(page, "audit-warning");
+  });
+
+  await step("a refusal would not reach its mirror, so a rule replaces the image from a date", async () => {
+    await page.goto(teamPage);
+    await click(/^Make a rule for/);
+    await page.getByLabel(/^Refuse/).check();
+    await click("Show whom it would hit");
+    await text("go past a refusal");
+    await inspect(page, "rule-refuse");
+    await page.getByLabel(/^Replace/).check();
+    await page.getByLabel("From when").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));
+    // The changed rule is tried first.
+    await click("Add the rule");
+    await text(/It would have replaced the image in \d+.pulls? of 1.account/);
+    await inspect(page, "rule-replace");
+    await addRule();
+    await text("only warns until its date");
+    await inspect(page, "registry-rules");
+    assert.equal(pulled("shop"), original);
+    await page.goto(teamPage);
+    await headline(/“token:shop” has 1.image to replace by \d+ \w+/);
+    await inspect(page, "team-with-date");
+  });
+
+  await step("from that date the team gets the hardened image, and reaches 100 %", async () => {
+    await goToDay(9);
+    run(`podman image rm -af`);
+    const hardened = run(`podman pull -q --tls-verify=false --authfile data/config.json ${HOST}/all/dhi.io/python:3.13`);
+    assert.deepEqual([pulled("shop"), pulled("data")], [hardened, original]);
+    await page.goto(teamPage);
+    await headline("“token:shop” has no image to replace.");
+    await inspect(page, "team-replaced");
+    await click("Adoption");
+    await inspect(page, "adoption-rules");
+    await click("token:shop");
+    await click("7 days");
+    await reloadUntil(/100.% of its pulls in the last 7 days used hardened images/);
+    await inspect(page, "team-done");
+  });
+
+  await step("a tag moves, and one button puts it back", async () => {
+    writeFileSync("move", "");
+    while (!existsSync("moved")) await page.reload();
+    await goToDay(11);
+    assert.notEqual(pulled("data"), original);
+    await page.goto("/ui/images/library/python:3.13?registry=1");
+    await click(/^Roll back/);
+    await page.getByLabel("Reason").fill("the new one crashes");
+    await inspect(page, "rule-pin");
+    await addRule();
+    await headline(/is pinned to/);
+    await inspect(page, "image-pinned");
+    assert.equal(pulled("data"), original);
+    await click("Delete the pin");
+    await click(/^Delete the rule/);
+    await headline(/is cached/);
+  });
+
+  await step("a cooldown holds the new image until it is released", async () => {
+    await page.goto("/ui/registries/1");
+    await click("hold new images");
+    await page.getByLabel("Images").fill("**");
+    await page.getByLabel("Hold for").fill("3d");
+    await click("Show whom it would hit");
+    await inspect(page, "rule-cooldown");
+    await addRule();
+    assert.equal(pulled("data"), original);
+    await page.goto("/ui/images/library/python:3.13?registry=1");
+    await text("A newer image is held until");
+    await inspect(page, "image-held");
+    await click(/^Release/);
+    await addRule();
+    assert.notEqual(pulled("data"), original);
+  });
+}
+
+open(`http://${HOST}`, process.argv[2] === "long").then((browser) => story(browser).finally(browser.close));

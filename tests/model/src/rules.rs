@@ -1,0 +1,225 @@
+//! The last part of a run: the rules of a registry, under random pushes and changes.
+//!
+//! It has a registry and an upstream of its own, so that the other promises need not know rules. The decision is written a second time
+//! here, from the documentation.
+
+use std::fmt;
+
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+
+use crate::plan::pick;
+use crate::settings::{REPOSITORIES, Repository, Seconds};
+
+pub(crate) const TEAMS: [&str; 2] = ["shop", "data"];
+/// A round has one change, and then a pull of each repository by each team.
+pub(crate) const ROUNDS: usize = 12;
+pub(crate) const ROUND: Seconds = 4.0;
+/// The upstream is down in the last rounds.
+pub(crate) const OUTAGE_ROUNDS: usize = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Effect {
+    Allow,
+    /// With the other repository.
+    Replace,
+    Deny,
+    Pin(usize),
+    Release(usize),
+    Cooldown {
+        delay: Seconds,
+        is_strict: bool,
+    },
+}
+
+/// A rule for the tag of a repository.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Rule {
+    pub effect: Effect,
+    pub repository: Repository,
+    pub team: Option<&'static str>,
+    pub from: Option<Seconds>,
+    pub until: Option<Seconds>,
+}
+
+/// What a client gets.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Outcome {
+    Image(usize),
+    Refused,
+    Failed(u16),
+}
+
+/// A pull of the tag, or of an image of its history by digest.
+#[derive(Debug)]
+pub(crate) struct RuledPull {
+    pub began: Seconds,
+    pub ended: Seconds,
+    pub team: &'static str,
+    pub repository: Repository,
+    pub digest: Option<usize>,
+    /// Also of its platform and layer, under the same name.
+    pub outcome: Outcome,
+    pub has_warning: bool,
+    pub is_in_outage: bool,
+    pub rules: Vec<Rule>,
+    /// When the upstream first named each image for the tag of a repository, the newest last.
+    pub seen: Vec<(Repository, usize, Seconds)>,
+}
+
+fn other(repository: Repository) -> Repository {
+    REPOSITORIES[usize::from(repository == REPOSITORIES[0])]
+}
+
+impl Effect {
+    /// Of the rules with the same question, one decides.
+    fn question(self) -> usize {
+        match self {
+            Self::Allow | Self::Replace | Self::Deny => 0,
+            Self::Pin(_) => 1,
+            Self::Cooldown { .. } => 2,
+            Self::Release(image) => 3 + image,
+        }
+    }
+}
+
+impl Rule {
+    /// Its times lie between two rounds. `images` are those that its tag has had.
+    pub fn random(random: &mut StdRng, repository: Repository, images: &[usize], now: Seconds) -> Self {
+        let cooldown =
+            Effect::Cooldown { delay: pick(random, &[1.5, 2.5, 4.5]) * ROUND, is_strict: random.random_bool(0.2) };
+        let newest = images[images.len() - 1];
+        let effects = [
+            Effect::Allow,
+            Effect::Replace,
+            Effect::Replace,
+            Effect::Deny,
+            Effect::Pin(pick(random, images)),
+            Effect::Release(newest),
+            cooldown,
+            cooldown,
+        ];
+        let from = random.random_bool(0.3).then_some(now + ROUND);
+        let until = random.random_bool(0.3).then_some(now + 3.0 * ROUND);
+        Self { effect: pick(random, &effects), repository, team: pick(random, &[None, Some(TEAMS[0])]), from, until }
+    }
+
+    pub fn is_replaced_by(&self, new: &Self) -> bool {
+        (self.effect.question(), self.repository, self.team, self.from)
+            == (new.effect.question(), new.repository, new.team, new.from)
+    }
+
+    /// Its fields in the API.
+    pub fn to_json(self, digest: impl Fn(usize) -> String, time: impl Fn(Seconds) -> String) -> serde_json::Value {
+        use serde_json::json;
+        let mut rule = match self.effect {
+            Effect::Allow => json!({ "effect": "allow", "tag": "v1" }),
+            Effect::Deny => json!({ "effect": "deny", "tag": "v1" }),
+            Effect::Replace => json!({ "effect": "replace", "tag": "v1", "instead": other(self.repository) }),
+            Effect::Pin(image) => json!({ "effect": "pin", "tag": "v1", "digest": digest(image) }),
+            Effect::Release(image) => json!({ "effect": "release", "digest": digest(image) }),
+            Effect::Cooldown { delay, is_strict } => {
+                json!({ "effect": "cooldown", "delay": format!("{delay}s"), "strict": is_strict })
+            }
+        };
+        rule["image"] = json!(self.repository);
+        rule["teams"] = json!(self.team.map(|team| [format!("token:{team}")]));
+        rule["from"] = json!(self.from.map(&time));
+        rule["until"] = json!(self.until.map(&time));
+        rule
+    }
+}
+
+impl RuledPull {
+    fn in_force(&self, repository: Repository, at: Seconds) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(move |rule| {
+            rule.repository == repository
+                && rule.team.is_none_or(|team| team == self.team)
+                && rule.from.is_none_or(|from| from <= at)
+                && rule.until.is_none_or(|until| at < until)
+        })
+    }
+
+    fn deciding(&self, repository: Repository, at: Seconds, is_candidate: impl Fn(Effect) -> bool) -> Option<&Rule> {
+        let rank = |rule: &Rule| (rule.team.is_some(), rule.from);
+        let candidates = self.in_force(repository, at).filter(|rule| is_candidate(rule.effect));
+        candidates.max_by(|one, other| rank(one).partial_cmp(&rank(other)).expect("times are numbers"))
+    }
+
+    /// What the pull gets at a time, if the gateway knows the images that were seen until `known`.
+    fn expected(&self, at: Seconds, known: Seconds) -> Option<Outcome> {
+        let mut repository = self.repository;
+        if self.digest.is_none() {
+            match self.deciding(repository, at, |effect| effect.question() == 0).map(|rule| rule.effect) {
+                Some(Effect::Deny) => return Some(Outcome::Refused),
+                Some(Effect::Replace) => repository = other(repository),
+                _ => {}
+            }
+            let of_target = self.deciding(repository, at, |effect| matches!(effect, Effect::Allow | Effect::Deny));
+            if repository != self.repository && of_target.is_some_and(|rule| rule.effect == Effect::Deny) {
+                return Some(Outcome::Refused);
+            }
+            if let Some(Effect::Pin(image)) =
+                self.deciding(repository, at, |effect| effect.question() == 1).map(|rule| rule.effect)
+            {
+                return Some(Outcome::Image(image));
+            }
+        }
+        let history: Vec<_> =
+            self.seen.iter().filter(|(name, _, seen_at)| *name == repository && *seen_at <= known).collect();
+        let (delay, is_strict) =
+            match self.deciding(repository, at, |effect| effect.question() == 2).map(|rule| rule.effect) {
+                Some(Effect::Cooldown { delay, is_strict }) => (delay, is_strict),
+                _ => (Seconds::NEG_INFINITY, false),
+            };
+        let has = |effect| self.in_force(repository, at).any(|rule| rule.effect == effect);
+        let is_old =
+            |&&&(_, image, seen_at): &&&(_, usize, Seconds)| seen_at + delay <= at || has(Effect::Release(image));
+        let first = Some(history.first()?).filter(|_| !is_strict);
+        let image = match self.digest {
+            None => history.iter().rfind(is_old).or(first).map(|seen| seen.1),
+            Some(image) => {
+                let is_served =
+                    history.iter().filter(is_old).chain(first).any(|seen| seen.1 == image) || has(Effect::Pin(image));
+                is_served.then_some(image)
+            }
+        };
+        Some(image.map_or(Outcome::Refused, Outcome::Image))
+    }
+
+    /// Whether the outcome is the expected one for some time within the tolerance.
+    pub fn is_as_promised(&self, tolerance: Seconds) -> bool {
+        let times = [self.began - tolerance, self.began, self.ended, self.ended + tolerance];
+        let is_expected = |at| times.iter().any(|known| self.expected(at, *known) == Some(self.outcome));
+        // An image that the gateway has not seen before an outage cannot be served.
+        let may_fail = self.is_in_outage
+            && matches!(self.outcome, Outcome::Failed(500..))
+            && self.expected(self.ended, self.began).is_none();
+        times.into_iter().any(is_expected) || may_fail
+    }
+
+    /// Whether a rule that will refuse or replace the image is announced.
+    pub fn is_warned(&self, tolerance: Seconds) -> bool {
+        let will_decide = |rule: &&Rule| {
+            let from = rule.from.filter(|from| *from > self.ended + tolerance);
+            matches!(rule.effect, Effect::Deny | Effect::Replace)
+                && from.is_some_and(|from| {
+                    self.deciding(self.repository, from, |effect| effect.question() == 0) == Some(rule)
+                })
+        };
+        self.has_warning
+            || self.digest.is_some()
+            || !matches!(self.outcome, Outcome::Image(_))
+            || !self.rules.iter().any(|rule| will_decide(&rule))
+    }
+}
+
+impl fmt::Display for RuledPull {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { began, ended, team, repository, digest, outcome, rules, seen, .. } = self;
+        write!(
+            f,
+            "{began:.3}..{ended:.3} {team} pulls {repository} {digest:?}: {outcome:?}, by {rules:?} after {seen:?}"
+        )
+    }
+}

@@ -1,0 +1,159 @@
+//! Plays the part of a run that [`crate::rules`] judges.
+
+use std::io;
+use std::time::{Duration, UNIX_EPOCH};
+
+use http::Request;
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, Connections, GATEWAYS};
+use crate::history::{Meaning, Target};
+use crate::plan::{Disturbance, Product, RegistryChange, SignIn, pick};
+use crate::registry::{Registry, header};
+use crate::rules::{OUTAGE_ROUNDS, Outcome, ROUND, ROUNDS, Rule, RuledPull, TEAMS};
+use crate::settings::{REPOSITORIES, Repository, Seconds};
+use crate::world::{State, World};
+
+struct Run<'a, C> {
+    world: &'a World,
+    connections: Connections<'a, C>,
+    /// The number of the upstream registry.
+    upstream: usize,
+    rules: Vec<Rule>,
+    is_in_outage: bool,
+}
+
+/// Returns all pulls.
+pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut StdRng) -> io::Result<Vec<RuledPull>> {
+    let (upstream, url) = {
+        let mut state = world.state();
+        let product = Product { sign_in: SignIn::Open, budget: None, ..state.history.products[0] };
+        let registry = Registry::new(world.port, state.registries.len(), 0, product);
+        let found = (state.registries.len(), registry.url.clone());
+        state.registries.push(registry);
+        found
+    };
+    let mut run =
+        Run { world, connections: Connections::new(cluster), upstream, rules: Vec::new(), is_in_outage: false };
+    let path = "v4/groups/default/-/virtual_registries/container/registries";
+    let created = run.call("POST", path, json!({ "name": "ruled" })).await?;
+    // Rules have dates in whole seconds of the cluster's clock.
+    let created_at =
+        humantime::parse_rfc3339(created["created_at"].as_str().unwrap_or_default()).map_err(io::Error::other)?;
+    let since_1970 = created_at.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
+    let start = world.now() - since_1970.as_secs_f64().fract() + 1.0;
+    let time = |at: Seconds| {
+        let seconds = Duration::from_secs(since_1970.as_secs() + 1) + Duration::from_secs_f64((at - start).round());
+        humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
+    };
+    let registry = format!("v1/registries/{}", created["id"]);
+    run.call(
+        "POST",
+        &format!("{registry}/upstreams"),
+        json!({ "name": "ruled", "url": url, "cache_validity_seconds": 1 }),
+    )
+    .await?;
+    let mut tokens = Vec::new();
+    for team in TEAMS {
+        tokens.push(
+            run.call("POST", "v1/tokens", json!({ "name": team, "group_id": created["group_id"], "role": "reader" }))
+                .await?["token"]
+                .take(),
+        );
+    }
+    let mut pulls = Vec::new();
+    for round in 0..ROUNDS {
+        let now = start + round as Seconds * ROUND;
+        world.wait_until(now).await;
+        run.is_in_outage = round >= ROUNDS - OUTAGE_ROUNDS;
+        for repository in REPOSITORIES.into_iter().filter(|_| round == 0 || random.random_bool(0.5)) {
+            run.change(RegistryChange::Push((repository, 1)));
+        }
+        run.change(RegistryChange::Disturb(run.is_in_outage.then_some(Disturbance::ServerError)));
+        let repository = pick(random, &REPOSITORIES);
+        let images: Vec<usize> = run.seen().iter().filter(|seen| seen.0 == repository).map(|seen| seen.1).collect();
+        if !images.is_empty() {
+            run.rules.retain(|_| random.random_bool(0.85));
+            let rule = Rule::random(random, repository, &images, now);
+            run.rules.retain(|other| !other.is_replaced_by(&rule));
+            run.rules.push(rule);
+            let digest = |image: usize| world.state().catalog.objects[image].digest.clone();
+            let rules: Vec<Value> = run.rules.iter().map(|rule| rule.to_json(digest, time)).collect();
+            run.call("PATCH", &registry, json!({ "rules": rules })).await?;
+        }
+        world.wait_until(now + ROUND / 2.0).await;
+        for (team, token) in TEAMS.into_iter().zip(&tokens) {
+            let direct =
+                (!images.is_empty() && team == TEAMS[round % 2]).then(|| (repository, Some(pick(random, &images))));
+            for (repository, digest) in REPOSITORIES.map(|repository| (repository, None)).into_iter().chain(direct) {
+                pulls.push(run.pull(random, (team, token.as_str().unwrap_or_default()), repository, digest).await?);
+            }
+        }
+    }
+    Ok(pulls)
+}
+
+impl<C: Cluster> Run<'_, C> {
+    fn change(&self, change: RegistryChange) {
+        let State { registries, catalog, .. } = &mut *self.world.state();
+        registries[self.upstream].change(change, catalog);
+    }
+
+    fn seen(&self) -> Vec<(Repository, usize, Seconds)> {
+        let mut seen: Vec<(Repository, usize, Seconds)> = Vec::new();
+        for said in self.world.state().history.statements.iter().filter(|said| said.registry == self.upstream) {
+            if let (Some(repository), Some(Target::Tag(_)), Meaning::Here(images)) =
+                (said.repository, said.target, &said.meaning)
+                && seen.iter().all(|known| known.1 != images[0])
+            {
+                seen.push((repository, images[0], said.at));
+            }
+        }
+        seen
+    }
+
+    /// Requests the index, its platform and a layer, each at a random gateway.
+    async fn pull(
+        &mut self,
+        random: &mut StdRng,
+        (team, token): (&'static str, &str),
+        repository: Repository,
+        digest: Option<usize>,
+    ) -> io::Result<RuledPull> {
+        let world = self.world;
+        let digest_of = |object: usize| world.state().catalog.objects[object].digest.clone();
+        let mut get = async |path: String| {
+            let request = Request::get(format!("/v2/default_ruled/{repository}/{path}"))
+                .header("authorization", format!("Bearer {token}"));
+            self.connections.send(random.random_range(..GATEWAYS), request, String::new()).await
+        };
+        let began = world.now();
+        let response = get(format!("manifests/{}", digest.map_or("v1".to_owned(), digest_of))).await?;
+        let ended = world.now();
+        let image = world.state().catalog.find(header(response.headers(), "docker-content-digest"));
+        let mut outcome = match (response.status().as_u16(), image) {
+            (200, Some(image)) => Outcome::Image(image),
+            (403, _) => Outcome::Refused,
+            (status, _) => Outcome::Failed(status),
+        };
+        let mut parent = image.filter(|_| digest.is_none());
+        for kind in ["manifests", "blobs"] {
+            parent = parent.and_then(|object| world.state().catalog.objects[object].children.last().copied());
+            let Some(child) = parent else { break };
+            let status = get(format!("{kind}/{}", digest_of(child))).await?.status();
+            // Content that no client has pulled before an outage may be missing.
+            if status != 200 && !(self.is_in_outage && status.is_server_error()) {
+                outcome = Outcome::Failed(status.as_u16());
+            }
+        }
+        let has_warning = response.headers().contains_key("warning");
+        let (is_in_outage, rules, seen) = (self.is_in_outage, self.rules.clone(), self.seen());
+        Ok(RuledPull { began, ended, team, repository, digest, outcome, has_warning, is_in_outage, rules, seen })
+    }
+
+    async fn call(&mut self, method: &str, path: &str, fields: Value) -> io::Result<Value> {
+        self.connections.call(0, method, path, &fields).await
+    }
+}
