@@ -31,7 +31,7 @@ use crate::warm_up::{WarmUp, WarmUpError};
 const CHECK_EVERY: Duration = Duration::from_secs(3600);
 /// The same after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(300);
-/// Tags whose images are downloaded at the same time.
+/// Tags of a group whose images are downloaded at the same time.
 const TAGS_AT_ONCE: usize = 2;
 /// Most tags of a group that wait for that. Later pulls start the others.
 const PENDING_MAX: usize = 1000;
@@ -50,7 +50,7 @@ impl HeldImages {
             warm_up,
             started: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock),
             pending: ConcurrencyLimits::new(8 * PENDING_MAX, PENDING_MAX),
-            running: ConcurrencyLimits::new(TAGS_AT_ONCE, TAGS_AT_ONCE),
+            running: ConcurrencyLimits::new(8 * TAGS_AT_ONCE, TAGS_AT_ONCE),
         }
     }
 

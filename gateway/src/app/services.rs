@@ -110,7 +110,7 @@ impl Services {
         ));
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
-            steering: Arc::new(Steering::new(Arc::clone(&resolver), Arc::clone(&meta), Arc::clone(&fetch.clock))),
+            steering: Arc::new(Steering::new(Arc::clone(&resolver), Arc::clone(&meta), Arc::clone(&fetch.snapshots), Arc::clone(&fetch.clock))),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
             blobs: Arc::clone(&blobs),

@@ -48,7 +48,7 @@ impl ManifestResponder<'_> {
             let name = image_name(permit, reference);
             match error {
                 ServeError::Fetch(error) => fetch_error(permit, RequestedContent::Manifest, name, hint(permit), error),
-                ServeError::Held(denial) => PullError::Denied { name, denial },
+                ServeError::Refused(denial) => PullError::Denied { name, denial },
             }
         })?;
         self.render(permit, reference, served, method, headers)

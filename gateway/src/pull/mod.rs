@@ -1,5 +1,6 @@
 //! Handles a pull: parse → authenticate → authorise → resolve or fetch → respond.
 
+mod audit;
 mod blob;
 mod bucket_redirect;
 mod credentials_check;
@@ -20,7 +21,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
 use axum::response::Response;
 use futures::future::maybe_done;
 use http::request::Parts;
@@ -42,7 +42,6 @@ use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::{OngoingPermit, Permit};
 use roadstead_base::config::Redirects;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
 use roadstead_base::http_server::IncomingRequest;
 use roadstead_base::metrics::{PullMetrics, RegistryMetrics};
 use roadstead_cache::fetch::blobs::Blobs;
@@ -54,10 +53,7 @@ use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::shared_layers::SharedContent;
 use roadstead_cache::steering::{Steering, replacements};
-use roadstead_records::audit::audited_requests::is_audited;
-use roadstead_records::audit::body::AuditedBody;
 use roadstead_records::audit::log::AuditLog;
-use roadstead_records::audit::record::{AuditedPull, PullOutcome};
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
 use roadstead_records::statistics::UsageLog;
 use roadstead_records::story::StoryLog;
@@ -149,49 +145,6 @@ impl Puller {
             info!(request = ?id, method = %head.method, path, status, cache, "pull");
         }
         response
-    }
-
-    /// The audit record of a request. `None` for lists, which are not audited.
-    fn audited_pull(
-        &self,
-        pull: Pull,
-        principal: Principal,
-        request: RequestHead<'_>,
-        started: Instant,
-        has_succeeded: bool,
-    ) -> Option<AuditedPull> {
-        let operation = pull.operation.label();
-        let reference = match pull.operation {
-            Operation::Manifest(reference) => reference,
-            Operation::Blob(digest) => Reference::Digest(digest),
-            Operation::Tags(_) | Operation::Referrers { .. } => return None,
-        };
-        let registry = pull.registry.or(self.authorizer.mirror_registry)?;
-        Some(AuditedPull {
-            request: request.id.clone(),
-            has_access: has_succeeded || self.authorizer.has_access(&principal, registry, request.head),
-            principal,
-            registry,
-            repository: pull.repository,
-            reference,
-            requested: None,
-            operation,
-            method: request.head.method.clone(),
-            client: request.client,
-            began: started,
-        })
-    }
-
-    /// Wraps the body of a response, so that the audit log records when it ends.
-    fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
-        let PullResponse { response, cache, upstream, is_image, cause, refusal, warning, redirected_bytes } = response;
-        let status = response.status().as_u16();
-        let Some(pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
-        let digest = response.headers().get(DOCKER_CONTENT_DIGEST).cloned();
-        let outcome =
-            PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, warning, redirected_bytes };
-        response
-            .map(|body| Body::new(AuditedBody::new(body, Arc::clone(&self.audit), pull, outcome, respond::abort_cause)))
     }
 
     /// Sets `principal_out` if the principal is known, also when the pull fails, and `other_out` if the name stands for another image.

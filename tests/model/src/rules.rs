@@ -105,8 +105,9 @@ impl Rule {
     }
 
     pub fn is_replaced_by(&self, new: &Self) -> bool {
-        (self.effect.question(), self.repository, self.team, self.from)
-            == (new.effect.question(), new.repository, new.team, new.from)
+        let has_same_times = (self.from, self.until.is_some()) == (new.from, new.until.is_some());
+        (self.effect.question(), self.repository, self.team) == (new.effect.question(), new.repository, new.team)
+            && (has_same_times || matches!(new.effect, Effect::Pin(_) | Effect::Release(_)))
     }
 
     /// Its fields in the API.
@@ -141,7 +142,7 @@ impl RuledPull {
     }
 
     fn deciding(&self, repository: Repository, at: Seconds, is_candidate: impl Fn(Effect) -> bool) -> Option<&Rule> {
-        let rank = |rule: &Rule| (rule.team.is_some(), rule.from);
+        let rank = |rule: &Rule| (rule.team.is_some(), rule.until.is_some(), rule.from);
         let candidates = self.in_force(repository, at).filter(|rule| is_candidate(rule.effect));
         candidates.max_by(|one, other| rank(one).partial_cmp(&rank(other)).expect("times are numbers"))
     }

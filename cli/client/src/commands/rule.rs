@@ -99,12 +99,18 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             CommandOutput::new(list(&registry.rules), registry.into_json()["rules"].take())
         }
         Command::Add { rule, reason, instead, registry } => {
-            let id = selected(registry).await?.id();
+            let registry = selected(registry).await?;
+            let id = registry.id();
             let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };
+            let former =
+                Rule::displaced(&registry.rules, &rule).map(|former| format!(" in place of `{}`", cell(former)));
             let rules = change(api, id, RuleChange { add: vec![Rule::from(&rule)], remove: Vec::new() }).await?;
             let trial =
                 try_at(id, &rule, TRIAL_DAYS).await.map(|trial| summary(&trial, &rule, true)).unwrap_or_default();
-            CommandOutput::new(format!("{}\nThe rule was added. {trial}", list(&rules)), rules.into_json())
+            CommandOutput::new(
+                format!("{}\nThe rule was added{}. {trial}", list(&rules), former.unwrap_or_default()),
+                rules.into_json(),
+            )
         }
         Command::Remove { rule, registry } => {
             let registry = selected(registry).await?;

@@ -1,6 +1,6 @@
 //! `roadstead tag`: the history of a tag, and the rules that pin it or release one of its digests.
 
-use roadstead_api::{Effect, Explanation, ExplanationQuery, Rule, RuleChange, TagDigest, v1};
+use roadstead_api::{Effect, Explanation, ExplanationQuery, Freshness, Rule, RuleChange, TagDigest, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::configuration::rule::{self as domain, Note, RuleFields};
@@ -18,7 +18,7 @@ pub enum Command {
     Pin {
         #[command(flatten)]
         image: Image,
-        /// A digest of the history, or its first digits [default: the one before the digest that is served]
+        /// A digest of the history, or its first digits [default: the one before the digest that is served, or the pinned one]
         digest: Option<String>,
         /// Why; clients and the audit log show it
         #[arg(long, value_name = "TEXT")]
@@ -67,6 +67,8 @@ enum TagError {
     NotHeld(String),
     #[error("{0} is not pinned; see `roadstead rule list`")]
     NotPinned(String),
+    #[error("the pin was added, but another rule decides about {0}; `roadstead tag history` names it")]
+    Overruled(String),
     #[error("{0}")]
     Rule(String),
 }
@@ -86,13 +88,24 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
     let explain = async || api.call(format!("look up {}", query.image), v1::EXPLAIN.fields(&query)).await;
     let explained = explain().await?;
     let Some(change) = change(&command, &explained)? else { return Ok(output(explained, "")) };
+    let digest = change.add.first().and_then(|rule| rule.digest.clone());
     rule::change(api, registry.id(), change).await?;
+    let explained = explain().await?;
     let done = match command {
+        Command::Pin { .. } if explained.digest != digest => return Err(TagError::Overruled(name(&explained)).into()),
+        Command::Pin { .. } if explained.freshness == Freshness::Absent => {
+            "The tag is pinned, but this digest is not in the cache: pulls fail if the upstream has deleted it. `roadstead cache warm` \
+             checks that, and `roadstead tag unpin` ends the pin.\n\n"
+        }
         Command::Pin { .. } => "The tag is pinned. `roadstead tag unpin` ends that.\n\n",
         Command::Unpin(_) => "The pin was removed.\n\n",
         _ => "The digest is released.\n\n",
     };
-    Ok(output(explain().await?, done))
+    Ok(output(explained, done))
+}
+
+fn pin(explained: &Explanation) -> Option<&Rule> {
+    explained.by_rules.selected_by.as_ref().map(|one| &one.rule).filter(|rule| rule.effect == Effect::Pin)
 }
 
 fn name(explained: &Explanation) -> String {
@@ -113,13 +126,14 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
     let (effect, fields) = match command {
         Command::History(_) => return Ok(None),
         Command::Unpin(_) => {
-            let pin = explained.by_rules.selected_by.as_ref().filter(|one| one.rule.effect == Effect::Pin);
-            let pin = pin.ok_or_else(|| TagError::NotPinned(name(explained)))?;
-            return Ok(Some(RuleChange { add: Vec::new(), remove: vec![pin.rule.to_string()] }));
+            let pin = pin(explained).ok_or_else(|| TagError::NotPinned(name(explained)))?;
+            return Ok(Some(RuleChange { add: Vec::new(), remove: vec![pin.to_string()] }));
         }
         Command::Pin { digest, reason, until, .. } => {
             let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
-            let before = || history.get(served + 1).ok_or_else(|| TagError::NoEarlier(name(explained)));
+            // A command that is repeated does not go back further.
+            let steps = usize::from(pin(explained).is_none());
+            let before = || history.get(served + steps).ok_or_else(|| TagError::NoEarlier(name(explained)));
             let digest = &digest.as_ref().map_or_else(before, named)?.digest;
             let until = until.as_deref().unwrap_or_default();
             (

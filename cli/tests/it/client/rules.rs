@@ -29,6 +29,7 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     let older = console.world.image.digest();
     let pinned = console.does(&["tag", "pin", IMAGE, "--reason", "it crashes"]);
     assert!(pinned.lines().any(|line| line.starts_with(older) && line.ends_with("  served")), "{pinned}");
+    console.does(&["tag", "pin", IMAGE, "--reason", "a repeated command goes back no further"]);
     assert_eq!(served(&console).await, older);
 
     let file = "[[registry]]\nname = 'default'\nupstreams = ['local']\nrules = [{ effect = 'warn', image = 'a', teams = ['shop'], from = '2030-01-01T00:00:00Z' }]";
@@ -54,6 +55,8 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
             .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases"])
             .contains("The rule was added.")
     );
+    let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
+    assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");
     assert!(console.does(&["rule", "list"]).contains("1       cooldown ** 3d  poisoned releases"));
     assert_eq!(served(&console).await, console.world.image.digest());
     assert!(console.does(&["cache", "explain", IMAGE]).contains(&format!("The newer image {newer} is held until")));

@@ -53,6 +53,11 @@ impl Denial {
         Self { held_until: Some(held.until), ..Self::of_registry(held.rule, Some(source)) }
     }
 
+    /// The digest of a pin is neither cached nor at an upstream.
+    pub fn of_pin(rule: &RegistryRule) -> Self {
+        Self::of_registry(rule, None)
+    }
+
     pub fn is_of_registry(&self) -> bool {
         self.upstream.is_none()
     }
@@ -84,6 +89,9 @@ impl fmt::Display for Denial {
             Some(until) => write!(f, "it is new, and held until {} by {named}", time_text(until))?,
             None if rule.effect == Effect::Replace => {
                 return write!(f, "{named} replaces it with an image that no upstream of the registry serves");
+            }
+            None if rule.effect == Effect::Pin => {
+                return write!(f, "{named} pins it to a digest that is neither cached nor at an upstream");
             }
             None => write!(f, "{named} forbids it")?,
         }

@@ -93,7 +93,7 @@ impl Permit {
         let hub = upstreams.iter().find(|view| is_official && view.upstream.settings.is_docker_hub());
         let source = hub.or(upstreams.last()).map(|view| view.upstream.id).or_else(|| self.denial.as_ref()?.source());
         let denial = Some(Arc::new(Denial::of_registry(rule, source)));
-        Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, may_be_official: false, ..self }
+        Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, ..self }
     }
 
     /// The permit for the image that a rule puts in the place of `repository`. It never falls back to an official image, which may
@@ -156,6 +156,12 @@ impl Permit {
     /// The rules of the registry for this client and repository, at the time of the request.
     pub fn rules(&self) -> &ImageRules {
         &self.rules
+    }
+
+    /// The same permit, as if the registry did not have a rule.
+    #[must_use]
+    pub fn without(&self, rule: &RegistryRule) -> Self {
+        Self { rules: self.rules.without(rule), ..self.clone() }
     }
 
     /// What the client is told with a manifest. `chosen` is the notice of a pin or a cooldown; a warning is more urgent.

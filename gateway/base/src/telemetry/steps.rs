@@ -93,6 +93,10 @@ pub fn no_access(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` denies access: it does not have it, or Roadstead may not read it there."))
 }
 
+pub fn chosen_is_not_cached() -> Step {
+    Step::new("That digest is not in the cache. If no upstream has it, the pull is refused, unless a cooldown finds an older one.")
+}
+
 pub fn not_stored(cause: impl Display) -> Step {
     let text = "The gateway cannot store the download: its disk or its object store is full, or fails.";
     Step::failure(Cause::Storage, text).with_detail(cause)

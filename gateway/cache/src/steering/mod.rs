@@ -11,6 +11,7 @@ use std::time::Duration;
 use roadstead_access::authorization::{Denial, Permit};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::tag_history::{DigestTags, DigestTagsQuery, SeenDigest};
@@ -37,6 +38,7 @@ const RECORD_WAIT: Duration = Duration::from_millis(500);
 pub struct Steering {
     resolver: Arc<Resolver>,
     meta: Arc<dyn MetaStore>,
+    snapshots: Arc<Snapshots>,
     digest_tags: Remembered<(RegistryId, RepositoryName, Digest), Arc<DigestTags>>,
 }
 
@@ -54,7 +56,8 @@ pub struct Served {
 #[derive(Debug, Clone)]
 pub enum ServeError {
     Fetch(FetchError),
-    Held(Arc<Denial>),
+    /// A cooldown or a pin leaves nothing to serve.
+    Refused(Arc<Denial>),
 }
 
 impl Served {
@@ -72,7 +75,7 @@ impl From<FetchError> for ServeError {
 }
 
 fn refusal(held: Held<'_>, upstream: UpstreamId) -> ServeError {
-    ServeError::Held(Arc::new(Denial::of_cooldown(held, upstream)))
+    ServeError::Refused(Arc::new(Denial::of_cooldown(held, upstream)))
 }
 
 fn pin<'a>(permit: &'a Permit, tag: &Tag) -> Option<Choice<'a>> {
@@ -84,8 +87,13 @@ fn seen(resolved: &Resolved) -> SeenDigest {
 }
 
 impl Steering {
-    pub fn new(resolver: Arc<Resolver>, meta: Arc<dyn MetaStore>, clock: Arc<dyn Clock>) -> Self {
-        Self { resolver, meta, digest_tags: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock) }
+    pub fn new(
+        resolver: Arc<Resolver>,
+        meta: Arc<dyn MetaStore>,
+        snapshots: Arc<Snapshots>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { resolver, meta, snapshots, digest_tags: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock) }
     }
 
     /// Answers without waiting. `None` if that is not possible, or if the manifest is held.
@@ -118,10 +126,39 @@ impl Steering {
     /// Answers with requests to the metadata and the upstreams, if necessary. A pinned tag is not looked up.
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> Result<Served, ServeError> {
         if let Some(pin) = reference.tag().and_then(|tag| pin(permit, tag)) {
+            if let Some(unpinned) = Box::pin(self.without_foreign_pin(permit, reference)).await {
+                return Box::pin(self.manifest(&unpinned, reference)).await;
+            }
             trace::step(|| steps::chosen(pin.rule, pin.digest));
-            return Ok(Served::new(self.resolver.manifest(permit, &Reference::Digest(pin.digest)).await?, Some(pin)));
+            return match self.resolver.manifest(permit, &Reference::Digest(pin.digest)).await {
+                // The name may still mean the official image.
+                Err(FetchError::NotFound) if !permit.may_be_official() => {
+                    Err(ServeError::Refused(Arc::new(Denial::of_pin(pin.rule))))
+                }
+                resolved => Ok(Served::new(resolved?, Some(pin))),
+            };
         }
         self.select(permit, reference, self.resolver.manifest(permit, reference).await?).await
+    }
+
+    /// A pin names no host. It is about another image of the same name if the tag has had its digest only at upstreams that this
+    /// request does not lead to. Returns the permit without such a pin.
+    pub async fn without_foreign_pin(&self, permit: &Permit, reference: &Reference) -> Option<Permit> {
+        let tag = reference.tag()?;
+        let pin = pin(permit, tag)?;
+        let repository: RepositoryName = pin.rule.rule.image.as_str().parse().ok()?;
+        let registry = Arc::clone(self.snapshots.current().registries.get(&permit.registry_id())?);
+        let mut is_elsewhere = false;
+        for upstream in registry.upstreams.iter().map(|view| view.upstream.id) {
+            let entry = self.meta.tag_entry(upstream, &repository, tag, Consistency::Local).await.ok()?;
+            if entry.is_some_and(|entry| entry.history.iter().any(|seen| seen.digest == pin.digest)) {
+                if permit.allows(upstream) && repository == *permit.repository() {
+                    return None;
+                }
+                is_elsewhere = true;
+            }
+        }
+        is_elsewhere.then(|| permit.without(pin.rule))
     }
 
     /// Applies the rules to the current manifest of a reference.

@@ -121,10 +121,11 @@ impl WarmUp {
         let reference = name.reference_or_latest();
         let (permit, current) = self.resolve(request, name, &reference).await?;
         let reference = permit.other_reference(&reference).unwrap_or(reference);
+        let permit = self.steering.without_foreign_pin(&permit, &reference).await.unwrap_or(permit);
         let is_stale = matches!(current.status, CacheStatus::Stale { .. });
         let Resolved { manifest, upstream, .. } = match self.steering.select(&permit, &reference, current).await {
             Ok(served) => served.resolved,
-            Err(ServeError::Held(denial)) => return Err(WarmUpError::Denied(denial)),
+            Err(ServeError::Refused(denial)) => return Err(WarmUpError::Denied(denial)),
             Err(ServeError::Fetch(error)) => return Err(error.into()),
         };
         // An image that is kept warm is in use, although no client may pull it for long.

@@ -144,7 +144,7 @@ async fn a_released_image_is_served_at_once_and_the_audit_log_says_who_released_
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
     let record = &office.audited("kind=change", "rules").await[0];
     assert_eq!(record["principal"]["name"], "rst_maintainer");
-    assert_eq!(record["rules"]["added"], json!([format!("{release} until 1970-02-06")]));
+    assert_eq!(record["rules"]["added"], json!([format!("{release} until 1970-01-10")]));
 }
 
 #[tokio::test]
@@ -180,4 +180,24 @@ async fn a_platform_that_the_old_image_shares_with_the_held_one_is_served() {
     office.pull_after_a_night_with(&mixed).await;
     assert_eq!(office.by_digest(mixed.images()[1].digest()).await.status, 200);
     assert_eq!(office.by_digest(mixed.images()[0].digest()).await.status, 403);
+}
+
+#[tokio::test]
+async fn a_cooldown_applies_again_after_an_exception_with_an_end() {
+    let office = with_held_image().await;
+    office.add_rule("cooldown ** 0s until 1970-01-07").await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+    office.world.clock.advance(DAY);
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn deleting_a_tag_from_the_cache_does_not_release_its_held_image() {
+    let mut office = with_held_image().await;
+    let purged =
+        office.admin().post("/api/v1/upstreams/1/purge_image", json!({ "image": "app", "reference": "1" })).await;
+    assert_eq!(purged.status, 200, "{}", purged.body);
+    assert!(!office.is_stored(&image(2)).await);
+    office.world.restart().await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }

@@ -97,3 +97,12 @@ async fn a_pin_ends_at_its_time_and_the_history_goes_on_meanwhile() {
         "the next change drops it"
     );
 }
+
+#[tokio::test]
+async fn a_pin_whose_digest_is_gone_is_named_in_the_refusal() {
+    let office = with_two_digests().await;
+    office.add_rule(&format!("pin app:1 to {}", image(9).digest())).await;
+    let refused = office.request_as(SHOP, "app/manifests/1").await;
+    assert!(refused.status == 403 && refused.message().contains("pins it to a digest that is neither"), "{refused:?}");
+    assert!(office.explained("app:1").await["steps"].to_string().contains("That digest is not in the cache"));
+}

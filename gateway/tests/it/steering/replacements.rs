@@ -168,3 +168,25 @@ async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_harden
     assert_eq!((&teams[1]["name"], &teams[1]["total"]["hardened_pulls"]), (&json!("token:rst_reader"), &json!(1)));
     assert_eq!(teams[0]["total"]["hardened_pulls"], 0);
 }
+
+#[tokio::test]
+async fn a_pin_leaves_the_image_of_the_same_name_at_another_host_alone() {
+    let office = with_python().await;
+    office.world.upstreams[HUB].push("python", "3.13", &image(3));
+    office.pull_as(SHOP, "all/dhi.io/python:3.13").await;
+    eventually("the tag is recorded", async || office.explained("dhi.io/python:3.13").await["history"][0].is_object())
+        .await;
+    office.world.upstreams[HUB].push("library/python", "3.13", &image(3));
+    office.add_rule(&format!("pin python:3.13 to {}", image(2).digest())).await;
+    assert!(office.pull_as(SHOP, "all/dhi.io/python:3.13").await.header("warning").contains("is pinned"));
+    assert_eq!(office.pull_as(SHOP, "python:3.13?ns=docker.io").await.digest(), image(3).digest());
+}
+
+#[tokio::test]
+async fn a_list_of_allowed_images_allows_their_names_of_one_word() {
+    let office = with_python().await;
+    office.add_rule("deny **").await;
+    office.add_rule("allow library/**").await;
+    assert_eq!(office.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
+    assert_eq!(office.request_as(SHOP, "all/dhi.io/python/manifests/3.13").await.status, 403);
+}

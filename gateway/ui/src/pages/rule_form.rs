@@ -81,6 +81,8 @@ async fn page(visit: &Visit, registry: &FullRegistry, values: &Fields, refusal: 
             // A roll-back must not depend on the statistics.
             trial => tried = Some((query.rule, trial.ok())),
         }
+        let former = Rule::displaced(&registry.rules, rule).map(|former| short(&former.to_string()));
+        notes.extend(former.map(|former| State::new(Sign::Warn, format!("It takes the place of “{former}”."))));
         notes.extend((rule.effect == domain::Effect::Deny).then(|| State::new(Sign::Warn, MIRRORS_GO_PAST)));
     }
     if values

@@ -20,7 +20,7 @@ use super::images::{self, RepositoryImages};
 use super::last_used;
 use crate::configuration::links;
 use crate::leases::{end_lease, was_raised_since};
-use crate::rows::{load, store};
+use crate::rows::{load, load_all, store};
 use crate::stored::{objects, references};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context, read};
@@ -363,6 +363,9 @@ pub(crate) fn is_image(context: &Context<'_>, entry: &EntryRef) -> Result<bool, 
 /// Removes an entry. A tag or manifest goes with all content that no other image of its repository has.
 pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outcome, ApplyError> {
     let links = links::all(context)?;
+    if let Some(digest) = steered_digest(context, entry, &links)? {
+        return purge(context, &digest_entry(entry, digest));
+    }
     if is_image(context, entry)? {
         let images = RepositoryImages::load(context, entry.upstream, &entry.repository, images::CONTENT_MAX)?;
         let content = if images.is_cut { Vec::new() } else { images.content_only_of(&entry.reference) };
@@ -380,6 +383,18 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
     )?;
     context.changed(Changed::Purged(entry.clone()));
     Ok(Outcome::Done)
+}
+
+/// The current digest of a tag whose history a pin or a cooldown needs now. Such a tag stays: without its history, a held image would
+/// count as the first one, and be served.
+fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
+    let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
+    let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;
+    let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
+    let registries = load_all(context.rows, Table::Registries, &[])?;
+    let rules = images::keeping_rules(&registries, links, *upstream, repository, context.counters.now);
+    let mut kept = rules.iter().flat_map(|rules| rules.kept_digests(&[(tag.clone(), row.history.clone())]));
+    Ok(kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest)).then_some(row.digest))
 }
 
 /// Removes the routes of registries to a tag of this upstream. Upstreams with a lower priority may then deliver the tag.

@@ -4,11 +4,13 @@ use std::collections::{HashMap, HashSet};
 
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::cache::tag_history::TagHistory;
-use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::registry::{Link, Registry, UpstreamId};
+use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::row::Children;
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
 use crate::rows::{RowsError, load};
@@ -23,6 +25,24 @@ pub(crate) const CONTENT_MAX: usize = 500_000;
 const DELETED_MAX: usize = 1000;
 /// Manifests that are read together. Each names at most some thousand digests.
 const MANIFESTS_AT_ONCE: usize = 100;
+
+/// The rules that keep images of a repository, for each registry that uses the upstream.
+pub(crate) fn keeping_rules(
+    registries: &[Registry],
+    links: &[Link],
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    now: Timestamp,
+) -> Vec<ImageRules> {
+    let word = repository.as_str().strip_prefix("library/").and_then(|word| word.parse().ok());
+    let of_registry = |registry: &Registry| {
+        let names = [repository].into_iter().chain(word.as_ref().filter(|_| registry.official_images));
+        let rules = names.fold(ImageRules::of_all_clients(&registry.rules, now), ImageRules::with_name);
+        let is_link = |link: &Link| (link.registry, link.upstream) == (registry.id, upstream);
+        (rules.may_keep_digests() && links.iter().any(is_link)).then_some(rules)
+    };
+    registries.iter().filter_map(of_registry).collect()
+}
 
 /// The tags and manifests of one repository.
 pub(crate) struct RepositoryImages {

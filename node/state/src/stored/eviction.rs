@@ -207,16 +207,8 @@ impl<'a> Step<'a> {
         of_upstream.map(|(_, pattern)| pattern).filter(|pattern| pattern.includes(repository)).collect()
     }
 
-    /// The rules that keep images of a repository, for each registry that uses the upstream.
     fn rules(&self, upstream: UpstreamId, repository: &RepositoryName, now: Timestamp) -> Vec<ImageRules> {
-        let word = repository.as_str().strip_prefix("library/").and_then(|word| word.parse().ok());
-        let of_registry = |registry: &Registry| {
-            let names = [repository].into_iter().chain(word.as_ref().filter(|_| registry.official_images));
-            let rules = names.fold(ImageRules::of_all_clients(&registry.rules, now), ImageRules::with_name);
-            let is_link = |link: &Link| (link.registry, link.upstream) == (registry.id, upstream);
-            (rules.may_keep_digests() && self.links.iter().any(is_link)).then_some(rules)
-        };
-        self.registries.iter().filter_map(of_registry).collect()
+        images::keeping_rules(self.registries, self.links, upstream, repository, now)
     }
 
     /// Whether a pattern or a rule may protect images of a repository.

@@ -144,6 +144,11 @@ impl Rule {
         domain::Rule::parse(self.effect.into(), &fields)
     }
 
+    /// The rule whose place a new one takes.
+    pub fn displaced<'a>(rules: &'a [Self], new: &domain::Rule) -> Option<&'a Self> {
+        rules.iter().find(|rule| rule.to_domain().is_ok_and(|rule| rule.has_subject_of(new)))
+    }
+
     /// Whether it is a pin or a release that `declared` has no rule for. These are made by hand during an incident, so the next run of
     /// `apply` or Terraform must not undo them.
     pub fn is_manual_beside(&self, declared: &[Self]) -> bool {

@@ -94,7 +94,7 @@ pub enum RulesError {
 }
 
 /// How specific a rule is; the greatest decides.
-pub(super) type Precedence = (Specificity, TagSpecificity, bool, Option<Timestamp>, bool, bool);
+pub(super) type Precedence = (Specificity, TagSpecificity, bool, bool, Option<Timestamp>, bool, bool);
 
 /// A single tag is narrower than a tag pattern, which is narrower than all tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -251,11 +251,16 @@ impl Rule {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Whether both decide the same question for the same clients from the same time, so that a list needs only one of them.
+    /// Whether both decide the same question for the same clients, so that a list needs only one of them. A rule with an end is an
+    /// exception to one without, which applies again afterwards. A tag has one pin.
     pub fn has_subject_of(&self, other: &Self) -> bool {
         self.effect.competes_with(other.effect)
-            && (&self.image, &self.tag, &self.teams, self.from) == (&other.image, &other.tag, &other.teams, other.from)
-            && (self.effect != Effect::Release || self.digest == other.digest)
+            && (&self.image, &self.tag, &self.teams) == (&other.image, &other.tag, &other.teams)
+            && match self.effect {
+                Effect::Pin => true,
+                Effect::Release => self.digest == other.digest,
+                _ => (self.from, self.until.is_some()) == (other.from, other.until.is_some()),
+            }
     }
 
     /// No tag stands for digests, and for the repository as a whole.
@@ -274,7 +279,8 @@ impl Rule {
             Some(pattern) if pattern.0.is_exact() => TagSpecificity::One,
             Some(pattern) => TagSpecificity::Some(pattern.0.specificity()),
         };
-        let has_teams = !self.teams.is_empty();
-        (self.image.specificity(), tag, has_teams, self.from, self.effect == Effect::Deny, self.effect != Effect::Allow)
+        let (has_teams, has_end) = (!self.teams.is_empty(), self.until.is_some());
+        let (denies, restricts) = (self.effect == Effect::Deny, self.effect != Effect::Allow);
+        (self.image.specificity(), tag, has_teams, has_end, self.from, denies, restricts)
     }
 }

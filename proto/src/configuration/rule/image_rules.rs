@@ -96,6 +96,12 @@ impl ImageRules {
         Self { of_client, of_image: 0, ..self.clone() }.with_name(repository)
     }
 
+    /// The same rules without one of them.
+    #[must_use]
+    pub fn without(&self, rule: &RegistryRule) -> Self {
+        Self { of_image: self.of_image & select(&self.rules, |one| one.number != rule.number), ..self.clone() }
+    }
+
     pub fn now(&self) -> Timestamp {
         self.now
     }

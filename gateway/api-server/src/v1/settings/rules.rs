@@ -5,7 +5,6 @@ use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::rule::{self as domain, Effect, RegistryRules, RulesError};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::day::Day;
-use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::time::Timestamp;
 
@@ -83,7 +82,8 @@ fn changed(before: &[domain::Rule], change: &RuleChange, now: Timestamp) -> Resu
             return Err(ApiError::field("add", "has a rule whose end (until) has passed"));
         }
         if rule.effect == Effect::Release && rule.until.or(rule.from).is_none() {
-            rule.until = Some(Day::of(now.after(limits::COOLDOWN_MAX)).after(1).start());
+            let longest = rules.iter().filter_map(|other| other.delay).max().unwrap_or_default();
+            rule.until = Some(Day::of(now.after(longest)).after(1).start());
         }
         rules.retain(|other| !other.has_subject_of(&rule));
         rules.push(rule);

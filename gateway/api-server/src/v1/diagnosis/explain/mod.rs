@@ -154,6 +154,11 @@ async fn explain_name(
     let replaces = is_replaced.then(|| format!("{}:{reference}", image.repository));
     let reference =
         &permit.as_ref().ok().and_then(|permit| permit.other_reference(reference)).unwrap_or(reference.clone());
+    if let Ok(permit) = &mut permit
+        && let Some(unpinned) = call.services.steering.without_foreign_pin(permit, reference).await
+    {
+        *permit = unpinned;
+    }
     let named = if is_replaced { view.for_host(None).unwrap_or(view) } else { named };
     // A name with a host concerns only the upstream that serves the host.
     let asked = permit.as_ref().map(Permit::registry).ok().filter(|asked| asked.is_narrowed).unwrap_or(named);
@@ -269,6 +274,12 @@ impl Findings<'_> {
         self.permit.as_ref().map_or(&[], |permit| &permit.registry().upstreams)
     }
 
+    /// Whether a rule selects another digest than the one that the tag points to.
+    fn is_older(&self) -> bool {
+        let current = self.by_rules.outcome.history.first().map(|seen| &seen.digest);
+        self.by_rules.digest.is_some_and(|digest| current != Some(&digest.to_string()))
+    }
+
     fn denial(&self) -> Option<&Denial> {
         self.permit.as_ref().err().map(Arc::as_ref).or(self.by_rules.denial.as_ref())
     }
@@ -291,6 +302,9 @@ impl Findings<'_> {
                 Some((upstream, _)) => (api::Freshness::Fresh, Some(upstream), None),
                 None => (api::Freshness::Absent, None, first()),
             },
+            Some(_) if self.is_older() && access.filter(|_| is_here).is_none() => {
+                (api::Freshness::Absent, None, first())
+            }
             Some((freshness, upstream, _)) => (freshness_name(*freshness), Some(*upstream), self.foreseen.asks),
             None => (api::Freshness::Absent, None, self.foreseen.asks),
         };
@@ -336,6 +350,7 @@ impl Findings<'_> {
         match (freshness, asked_first) {
             (api::Freshness::Fresh, None) => all.push(steps::cached()),
             (api::Freshness::Absent, _) if allowed().any(|upstream| self.hidden.contains(&upstream.id)) => {}
+            (api::Freshness::Absent, _) if self.is_older() => all.push(steps::chosen_is_not_cached()),
             (api::Freshness::Absent, _)
                 if self.digest.is_none() || self.reference.tag().is_none() || self.by_rules.is_pinned =>
             {
@@ -387,7 +402,8 @@ impl Findings<'_> {
                 _ => Verdict::NotOwner,
             },
             rule: verdict.rule.and_then(rule),
-            cached: matches!(copy, Some(TagCopy::Cached(_))) || (has_access && is_in_a_region(&self.content)),
+            cached: (matches!(copy, Some(TagCopy::Cached(_))) && !self.is_older())
+                || (has_access && is_in_a_region(&self.content)),
             reserved: copy == Some(TagCopy::Reserved),
             evicted: copy == Some(TagCopy::Evicted),
             hidden: self.hidden.contains(id),

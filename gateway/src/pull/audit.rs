@@ -1,0 +1,62 @@
+//! Records a pull in the audit log.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::response::Response;
+use roadstead_access::authentication::Principal;
+use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
+use roadstead_proto::image::name::Reference;
+use roadstead_records::audit::audited_requests::is_audited;
+use roadstead_records::audit::body::AuditedBody;
+use roadstead_records::audit::record::{AuditedPull, PullOutcome};
+
+use super::request::{PullResponse, RequestHead};
+use super::route::{Operation, Pull};
+use super::{Puller, respond};
+
+impl Puller {
+    /// The audit record of a request. `None` for lists, which are not audited.
+    pub(super) fn audited_pull(
+        &self,
+        pull: Pull,
+        principal: Principal,
+        request: RequestHead<'_>,
+        started: Instant,
+        has_succeeded: bool,
+    ) -> Option<AuditedPull> {
+        let operation = pull.operation.label();
+        let reference = match pull.operation {
+            Operation::Manifest(reference) => reference,
+            Operation::Blob(digest) => Reference::Digest(digest),
+            Operation::Tags(_) | Operation::Referrers { .. } => return None,
+        };
+        let registry = pull.registry.or(self.authorizer.mirror_registry)?;
+        Some(AuditedPull {
+            request: request.id.clone(),
+            has_access: has_succeeded || self.authorizer.has_access(&principal, registry, request.head),
+            principal,
+            registry,
+            repository: pull.repository,
+            reference,
+            requested: None,
+            operation,
+            method: request.head.method.clone(),
+            client: request.client,
+            began: started,
+        })
+    }
+
+    /// Wraps the body of a response, so that the audit log records when it ends.
+    pub(super) fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
+        let PullResponse { response, cache, upstream, is_image, cause, refusal, warning, redirected_bytes } = response;
+        let status = response.status().as_u16();
+        let Some(pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
+        let digest = response.headers().get(DOCKER_CONTENT_DIGEST).cloned();
+        let outcome =
+            PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, warning, redirected_bytes };
+        response
+            .map(|body| Body::new(AuditedBody::new(body, Arc::clone(&self.audit), pull, outcome, respond::abort_cause)))
+    }
+}
