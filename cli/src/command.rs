@@ -8,13 +8,14 @@ use clap_complete::Shell;
 use roadstead_client::{self, credential_helper};
 
 use crate::settings::{Overrides, PullOptions, without_empty_variables};
+use crate::startup::restore::Wanted;
 use crate::{cluster, gateway, healthcheck, node, serve, tls};
 
 /// The requested command.
 #[derive(Debug)]
 pub(crate) enum Request {
-    /// Serves pulls, with everything in one process.
-    Serve(Overrides<PullOptions>),
+    /// Serves pulls, with everything in one process. It may start from a backup.
+    Serve(Overrides<PullOptions>, Option<Wanted>),
     /// Serves pulls as one of several gateways.
     Gateway(Overrides<gateway::GatewayOptions>),
     /// Stores the metadata.
@@ -59,7 +60,13 @@ struct CommandLine {
 enum Command {
     /// Serve pulls, with gateway, metadata and blobs in one process
     #[command(long_about = serve::LONG_ABOUT, after_long_help = serve::AFTER_LONG_HELP)]
-    Serve(Overrides<PullOptions>),
+    Serve {
+        #[command(flatten)]
+        options: Overrides<PullOptions>,
+        /// Start from a backup in the object store, unless the data directory has metadata: the newest one, or the one with this name
+        #[arg(long, value_name = "BACKUP", env = "ROADSTEAD_RESTORE", num_args = 0..=1, default_missing_value = "newest", hide_short_help = true)]
+        restore: Option<Wanted>,
+    },
     /// Serve pulls as one of several gateways of a cluster
     #[command(long_about = gateway::LONG_ABOUT, after_long_help = gateway::AFTER_LONG_HELP)]
     Gateway(Overrides<gateway::GatewayOptions>),
@@ -111,7 +118,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
     }
     let matches = without_empty_variables(CommandLine::command()).try_get_matches_from(arguments)?;
     Ok(match CommandLine::from_arg_matches(&matches)?.command {
-        Command::Serve(flags) => Request::Serve(flags),
+        Command::Serve { options, restore } => Request::Serve(options, restore),
         Command::Gateway(flags) => Request::Gateway(flags),
         Command::Node(flags) => Request::Node(flags),
         Command::Cluster(flags) => Request::Cluster(flags),
@@ -145,7 +152,7 @@ mod tests {
 
     fn serve_options(words: &[&str]) -> Result<PullOptions, clap::Error> {
         match parse(words.iter().map(OsString::from))? {
-            Request::Serve(options) => Ok(options.merge().unwrap()),
+            Request::Serve(options, _) => Ok(options.merge().unwrap()),
             other => panic!("expected the command serve, not {other:?}"),
         }
     }

@@ -41,7 +41,9 @@ fn main() -> ExitCode {
     }
     // Every setting is validated before anything is bound or written.
     match request {
-        Request::Serve(options) => run_server(options, |options| serve::plan(options, variable), serve::run),
+        Request::Serve(options, restore) => {
+            run_server(options, |options| serve::plan(options, restore, variable), serve::run)
+        }
         Request::Gateway(options) => run_server(options, |options| gateway::plan(options, variable), gateway::run),
         Request::Node(options) => run_server(options, node::plan, node::run),
         Request::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),

@@ -141,6 +141,28 @@ tests:
         eval_time: 16m
         exp_samples: [{ labels: '{alertname="RoadsteadStorageFull", severity="warning", instance="g"}', value: 1 }]
 
+  - name: RoadsteadStoreOfOtherCluster
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_store_other_owner{instance="g"}', values: 1x60 }
+      - { series: 'roadstead_store_other_owner{instance="h"}', values: 0x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{alertname="RoadsteadStoreOfOtherCluster", severity="critical", instance="g"}', value: 1 }]
+
+  - name: RoadsteadBackupOld
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_backup_age_seconds{instance="g"}', values: 29500+60x60 }
+      - { series: 'roadstead_backup_interval_seconds{instance="g"}', values: 14400x60 }
+      - { series: 'roadstead_backup_age_seconds{instance="h"}', values: 14400+60x60 }
+      - { series: 'roadstead_backup_interval_seconds{instance="h"}', values: 14400x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="RoadsteadBackupOld", severity="warning", instance="g"}', value: 1 }]
+
   - name: RoadsteadOpenFiles
     interval: 1m
     input_series:
@@ -185,6 +207,9 @@ tests:
     input_series:
       - { series: 'up{job="roadstead", instance="g"}', values: 1x9 0 1x50 }
       - { series: 'up{job="other", instance="g"}', values: 0x60 }
+      - { series: 'roadstead_store_other_owner{instance="g"}', values: 0x60 }
+      - { series: 'roadstead_backup_age_seconds{instance="g"}', values: 12600+60x30 0+60x29 }
+      - { series: 'roadstead_backup_interval_seconds{instance="g"}', values: 14400x60 }
       - { series: 'roadstead_node_has_leader{instance="n1"}', values: 1x9 0 1x50 }
       - { series: 'roadstead_node_ready{job="roadstead", instance="n1"}', values: 1x60 }
       - { series: 'roadstead_node_voters{job="roadstead", instance="n1"}', values: 3x60 }

@@ -112,6 +112,21 @@ groups:
         annotations:
           summary: Nothing more is stored, because the storage is full
           runbook: docs/operators/runbook.md#roadsteadstoragefull
+      - alert: RoadsteadStoreOfOtherCluster
+        expr: roadstead_store_other_owner == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Gateway {{ $labels.instance }} caches nothing, because its object store belongs to another cluster"
+          description: Restore the backup of that cluster, or run `roadstead cache take-over` if it is gone for good.
+          runbook: docs/operators/runbook.md#roadsteadstoreofothercluster
+      - alert: RoadsteadBackupOld
+        expr: roadstead_backup_age_seconds > 2 * roadstead_backup_interval_seconds + 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Gateway {{ $labels.instance }} has seen no backup of the metadata for {{ $value | humanizeDuration }}"
+          runbook: docs/operators/runbook.md#roadsteadbackupold
       - alert: RoadsteadOpenFiles
         # Other programs have metrics with the same names.
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) roadstead_build_info

@@ -18,6 +18,7 @@ use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::telemetry::Telemetry;
 use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::cluster::leases::Session;
+use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_rpc::Identity;
 use roadstead_storage::blob::BlobStore;
 use tokio::sync::Mutex;
@@ -39,6 +40,7 @@ const HEALTH_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Health {
     draining: CancellationToken,
     store: Arc<dyn BlobStore>,
+    objects: Arc<StoredObjects>,
     /// When the object store was last probed, and what was wrong.
     probed: Mutex<Option<(Instant, Option<&'static str>)>>,
     session: Arc<Session>,
@@ -51,6 +53,7 @@ pub struct Health {
 impl Health {
     pub fn new(
         store: Arc<dyn BlobStore>,
+        objects: Arc<StoredObjects>,
         session: Arc<Session>,
         telemetry: Telemetry,
         identity: Option<Identity>,
@@ -59,6 +62,7 @@ impl Health {
         Self {
             draining: CancellationToken::new(),
             store,
+            objects,
             probed: Mutex::default(),
             session,
             telemetry,
@@ -108,6 +112,7 @@ impl Health {
     /// A description of each dependency that is unavailable.
     async fn problems(&self) -> Vec<&'static str> {
         let mut problems = Vec::from_iter(self.store_problem().await);
+        problems.extend(self.objects.has_other_owner().then_some(roadstead_api::OTHER_OWNER));
         if self.session.is_unavailable() {
             problems.push("the metadata takes no writes: pulls continue, and are recorded later");
         }

@@ -56,6 +56,6 @@ pub use directory::check_format;
 pub use error::{StartError, Stopped};
 pub use local_metadata::LocalMeta;
 pub use membership::{MembershipChanges, MembershipError, NewMember};
-pub use restore::{RestoreError, restore};
+pub use restore::{RestoreError, is_unused, restore};
 pub use status::{Role, Status};
 pub use store::file_access::{FileAccess, PlainFiles};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::TryStreamExt as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::vote::RaftLeaderId;
@@ -20,7 +21,7 @@ use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
 use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Session;
-use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, Watch};
+use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
 use roadstead_proto::offload::offload;
 use roadstead_proto::trace::{Span, SpanKind};
 use roadstead_state::rows::RowsError;
@@ -31,7 +32,7 @@ use crate::clock_skew::ClockSkew;
 use crate::gateway_sessions::Sessions;
 use crate::raft::compaction::Compactor;
 use crate::raft::config::by_heartbeats;
-use crate::raft::{ApplyAnswer, Group, Types, Write};
+use crate::raft::{ApplyAnswer, Group, Types, Write, export};
 use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
 use crate::store::state::{StateFile, View};
@@ -260,6 +261,11 @@ impl MetaStore for LocalMeta {
             )));
         }
         self.publisher.watch(after)
+    }
+
+    async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
+        let pieces = export::pieces(self.view(Consistency::Linearizable).await?);
+        Ok(Box::pin(pieces.map_err(|error| MetaError::Damaged(error.to_string()))))
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
 use openraft::BasicNode;
@@ -24,9 +24,9 @@ use crate::raft::log_file::LogFile;
 use crate::raft::snapshot::{Reader, Snapshots};
 use crate::raft::{LogId, Membership, StoredMembership};
 use crate::raft_group::name::new_name;
-use crate::store::files::{damaged, with_path};
+use crate::store::files::damaged;
 use crate::store::full_disk::Disk;
-use crate::store::keys::LOG_FILE;
+use crate::store::keys::{LOG_FILE, MARKER_FILE, PART_SUFFIX, SNAPSHOT_FILE};
 use crate::store::lock_and_format::{self, Marker};
 use crate::store::state::AppliedState;
 
@@ -48,7 +48,7 @@ pub enum RestoreError {
     /// The file is not a complete snapshot.
     #[error("the snapshot cannot be used: {0}")]
     Snapshot(#[source] io::Error),
-    /// The directory could not be written. A node cannot start from its partial content.
+    /// The directory could not be written. The restore can be repeated.
     #[error("failed to write the directory {}: {source}", directory.display())]
     Directory { directory: PathBuf, source: io::Error },
 }
@@ -60,18 +60,21 @@ pub enum RestoreError {
 /// Returns an error if the directory is not empty, the snapshot is incomplete, or a file cannot be read or written.
 pub fn restore(
     directory: &Path,
-    file: &Path,
+    mut file: &File,
     node_id: u64,
     address: &str,
     now: Timestamp,
 ) -> Result<String, RestoreError> {
     let failed = |source| RestoreError::Directory { directory: directory.to_owned(), source };
-    let open = || File::open(file).and_then(Reader::open);
-    let applied = first_position(with_path(file, || check(open()?)).map_err(RestoreError::Snapshot)?, now);
-    if directory.exists() && std::fs::read_dir(directory).map_err(failed)?.next().is_some() {
+    let mut open = || file.rewind().and_then(|()| file.try_clone()).and_then(Reader::open);
+    let applied = first_position(open().and_then(check).map_err(RestoreError::Snapshot)?, now);
+    if !is_unused(directory).map_err(failed)? {
         return Err(RestoreError::NotEmpty { directory: directory.to_owned() });
     }
     create_private(directory).map_err(failed)?;
+    for name in names(directory).map_err(failed)?.iter().filter(|name| is_leftover(name)) {
+        std::fs::remove_file(directory.join(name)).map_err(failed)?;
+    }
     let membership = single_member(applied, node_id, address).map_err(failed)?;
     let applied_state = AppliedState { applied: Some(applied.to_message()), membership: Some(membership.to_message()) };
     let rows = open().map_err(RestoreError::Snapshot)?;
@@ -87,6 +90,27 @@ pub fn restore(
             Ok(cluster)
         })
         .map_err(|error| failed(io::Error::new(error.kind(), format!("{LOG_FILE}: {error}"))))
+}
+
+/// Whether a directory is missing or empty, but for what a new file system has and what an interrupted restore has left.
+///
+/// # Errors
+/// If it cannot be read.
+pub fn is_unused(directory: &Path) -> io::Result<bool> {
+    Ok(names(directory)?.iter().all(|name| name == "lost+found" || is_leftover(name)))
+}
+
+/// A directory that a node has used also has its marker and its state.
+fn is_leftover(name: &str) -> bool {
+    let is_part = |of| name.starts_with(of) && name.ends_with(PART_SUFFIX);
+    [SNAPSHOT_FILE, LOG_FILE].contains(&name) || [SNAPSHOT_FILE, LOG_FILE, MARKER_FILE].into_iter().any(is_part)
+}
+
+fn names(directory: &Path) -> io::Result<Vec<String>> {
+    if !directory.exists() {
+        return Ok(Vec::new());
+    }
+    std::fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
 /// Reads and verifies the whole snapshot. Returns the last entry that it covers.

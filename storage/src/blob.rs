@@ -18,9 +18,6 @@ use crate::disk_tier::DiskTier;
 use crate::error::{BodyError, Operation, Rejection, StorageError};
 use crate::temp_file::TempFile;
 
-/// The name of the object that identifies the cluster that the store belongs to.
-pub const OWNER: &str = "roadstead-owner";
-
 /// Most bytes in one item of a [`BlobStream`]. A consumer that is blocked on its socket holds one item, so memory use
 /// is this value times the number of connections.
 pub const ITEM_MAX_BYTES: usize = 256 * 1024;
@@ -104,12 +101,6 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
         let _ = begun_before;
         Ok(0)
-    }
-
-    /// Notes that this store belongs to `owner`, unless it belongs to another one. Returns the owner. Two clusters that share a
-    /// bucket would delete each other's objects. A directory belongs to the process that has locked it.
-    async fn claim(&self, owner: &str) -> Result<String, StorageError> {
-        Ok(owner.to_owned())
     }
 
     /// The current time by the clock of the bucket. `None` for a directory, which has the clock of this machine.

@@ -4,25 +4,30 @@
 //! sha256/<hex>.<token>        the content
 //! sha256/<hex>.<token>.sums   its checksums, if it is larger than one chunk
 //! audit/<day>/<name>          segments of the audit log
+//! backups/<time>/<n>[.last]   the parts of a backup of the metadata
 //! uploads/<object>/<id>       buckets only: records of running multipart uploads
 //! roadstead-store             the marker: identifies a Roadstead store and its layout version
-//! roadstead-owner             buckets only: the cluster and region that it belongs to
+//! roadstead-owner             the cluster and region that it belongs to
 //! roadstead-probe             overwritten by every probe
 //! roadstead-trials/<hex>/<n>  buckets only: written and removed by the capability probes of a start
 //! .roadstead-lock             local directories only: locked by the process that uses the directory
 //! ```
 
 use std::fmt;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
 
 use object_store::path::Path;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
+use roadstead_proto::time::Timestamp;
 
 use crate::blob::PutPart;
 
 pub(crate) const MARKER: &str = "roadstead-store";
+pub(crate) const OWNER: &str = "roadstead-owner";
 /// The object that every probe overwrites.
 pub(crate) const PROBE: &str = "roadstead-probe";
 /// The folder of the capability probes of all starts.
@@ -84,6 +89,70 @@ pub(crate) fn parse_segments_folder(path: &Path) -> Option<Day> {
 pub(crate) fn parse_segment(path: &Path) -> Option<SegmentName> {
     let (folder, file) = path.as_ref().rsplit_once('/')?;
     SegmentName::new(parse_segments_folder(&Path::from(folder))?, file)
+}
+
+/// The folder of all backups.
+pub(crate) const BACKUPS: &str = "backups";
+
+/// Names a backup by the second in which it began, in UTC: `2027-01-15T080000Z`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct BackupName(Timestamp);
+
+/// One object of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupPart {
+    pub backup: BackupName,
+    /// From 0.
+    pub number: u32,
+    pub is_last: bool,
+}
+
+impl BackupName {
+    pub fn at(time: Timestamp) -> Self {
+        Self(Timestamp(time.0 / 1000 * 1000))
+    }
+
+    pub fn time(self) -> Timestamp {
+        self.0
+    }
+}
+
+impl fmt::Display for BackupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(self.0.0));
+        f.write_str(&time.to_string().replace(':', ""))
+    }
+}
+
+impl FromStr for BackupName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let time =
+                humantime::parse_rfc3339(&[text.get(..13)?, text.get(13..15)?, text.get(15..)?].join(":")).ok()?;
+            Some(Self(Timestamp(time.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000)))
+        };
+        parse().ok_or("the name of a backup is its time, such as 2027-01-15T080000Z")
+    }
+}
+
+/// The path of its object.
+impl fmt::Display for BackupPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{BACKUPS}/{}/{}{}", self.backup, self.number, if self.is_last { ".last" } else { "" })
+    }
+}
+
+pub(crate) fn parse_backup_part(path: &Path) -> Option<BackupPart> {
+    let (backup, file) = path.as_ref().strip_prefix(BACKUPS)?.strip_prefix('/')?.split_once('/')?;
+    let last = file.strip_suffix(".last");
+    let part = BackupPart {
+        backup: backup.parse().ok()?,
+        number: last.unwrap_or(file).parse().ok()?,
+        is_last: last.is_some(),
+    };
+    (part.to_string() == path.as_ref()).then_some(part)
 }
 
 /// The folder of the records of running uploads.
@@ -189,6 +258,8 @@ mod tests {
         let hex = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(object_path(&key).as_ref(), format!("sha256/{hex}.42"));
         assert_eq!(checksums_path(&key).as_ref(), format!("sha256/{hex}.42.sums"));
+        let part = BackupPart { backup: BackupName::at(Timestamp(1_800_000_000_999)), number: 3, is_last: true };
+        assert_eq!(parse_backup_part(&"backups/2027-01-15T080000Z/3.last".into()), Some(part));
         assert_eq!(upload_path(&key, "abc").as_ref(), format!("uploads/sha256/{hex}.42/ba7816bf8f01cfea"));
     }
 

@@ -10,7 +10,7 @@
 //!              │ metered "object"                                           │
 //!              │ object     parts, checksums, commit; checked blocks        │
 //!              └────────────────────────────────────────────────────────────┘
-//!                        │ not through the stack: segments of the audit log
+//!                        │ not through the stack: the audit log, and backups
 //!                  object_store: local directory, S3, GCS, Azure
 //! ```
 //!

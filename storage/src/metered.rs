@@ -139,10 +139,6 @@ impl BlobStore for MeteredStore {
         self.inner.abort_uploads(begun_before).await
     }
 
-    async fn claim(&self, owner: &str) -> Result<String, StorageError> {
-        self.inner.claim(owner).await
-    }
-
     async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
         self.inner.time().await
     }

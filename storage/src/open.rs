@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use object_store::ObjectStore;
+use object_store::local::LocalFileSystem;
 use opentelemetry::metrics::Meter;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -25,12 +27,12 @@ use crate::cloud::client::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
 use crate::digest_check::VerifiedStore;
 use crate::disk_tier::DiskTier;
-use crate::error::{StorageErrorKind, with_causes};
+use crate::error::{Operation, StorageErrorKind, with_causes};
 use crate::free_space::FreeSpaceFloor;
 use crate::memory_tier::{Memory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};
-use crate::object::{self, ObjectTier, Segments};
+use crate::object::{self, ClusterObjects, ObjectTier, Segments};
 
 /// How long a start waits for the checks of a bucket. They continue in the background.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -91,6 +93,7 @@ pub struct Opened {
     pub store: Arc<dyn BlobStore>,
     /// The audit log in the same store. It bypasses the stack, so it is not cached in memory.
     pub segments: Segments,
+    pub cluster_objects: ClusterObjects,
     /// The detected capabilities of a bucket. `None` for a directory, and for a bucket that is unavailable.
     pub capabilities: Option<Capabilities>,
 }
@@ -114,16 +117,16 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
             let min_free_bytes = config.min_free_bytes;
             let options = object::Options { min_free_bytes, ..object::Options::local(upload_bytes, checksum_bytes) };
             let objects = ObjectTier::open_local(path, keys, options).await?;
-            let segments = objects.segments();
-            Ok(Opened { store: stack(objects, config, meter).await, segments, capabilities: None })
+            let (segments, cluster_objects) = (objects.segments(), objects.cluster_objects());
+            Ok(Opened { store: stack(objects, config, meter).await, segments, cluster_objects, capabilities: None })
         }
         Backend::Cloud(cloud) => {
             let options = object::Options::cloud(upload_bytes, checksum_bytes);
             let opened = open_bucket(cloud, keys, options, meter).await;
             let (objects, capabilities) =
                 opened.map_err(|source| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(source) })?;
-            let segments = objects.segments();
-            Ok(Opened { store: stack(objects, config, meter).await, segments, capabilities })
+            let (segments, cluster_objects) = (objects.segments(), objects.cluster_objects());
+            Ok(Opened { store: stack(objects, config, meter).await, segments, cluster_objects, capabilities })
         }
     }
 }
@@ -132,12 +135,27 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
 /// bucket, and needs only read credentials. There is no memory tier above it: blobs that are read are copied to this
 /// region and cached from there.
 pub fn open_for_reading(cloud: &Cloud, keys: &ChecksumKeys, meter: &Meter) -> Result<Arc<dyn BlobStore>, OpenError> {
-    let client = client::connect(cloud)
-        .map_err(|error| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(error.into()) })?;
     Ok(region_stack(
-        ObjectTier::for_reading(client.bucket.objects, keys, object::Options::cloud(0, CHECKSUM_MEMORY_MIN)),
+        ObjectTier::for_reading(connect(cloud)?, keys, object::Options::cloud(0, CHECKSUM_MEMORY_MIN)),
         meter,
     ))
+}
+
+/// Opens a store to read its backups. Writes nothing, so it needs only read credentials.
+pub fn open_backups(backend: &Backend, keys: &ChecksumKeys) -> Result<ClusterObjects, OpenError> {
+    let store: Arc<dyn ObjectStore> = match backend {
+        Backend::Local { path } => Arc::new(
+            LocalFileSystem::new_with_prefix(path)
+                .map_err(|error| object::BackendError::Store(object::without_object(Operation::List, error)))?,
+        ),
+        Backend::Cloud(cloud) => connect(cloud)?,
+    };
+    Ok(ObjectTier::for_reading(store, keys, object::Options::cloud(0, CHECKSUM_MEMORY_MIN)).cluster_objects())
+}
+
+fn connect(cloud: &Cloud) -> Result<Arc<dyn ObjectStore>, OpenError> {
+    let failed = |error: ClientError| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(error.into()) };
+    Ok(client::connect(cloud).map_err(failed)?.bucket.objects)
 }
 
 /// The stack for the objects of another region: only verifies blocks and counts calls.

@@ -1,4 +1,4 @@
-//! Saves the metadata to a file, and restores it from a file to a new directory.
+//! Saves the metadata to a file, and restores it from a backup or a file to a new directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::private_folder::create_private;
+use roadstead_node::RestoreError::NotEmpty;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::pb::admin::v1::SnapshotRequest;
 
 use super::call::{Admin, CallError};
 use super::flags::Restore;
+use crate::startup::restore::{RestoreError, Source};
 
 /// Time limit for the next bytes of the stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +29,9 @@ pub(crate) enum BackupError {
     #[error("cannot write {}; an existing file is unchanged", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error(transparent)]
-    Restore(#[from] roadstead_node::RestoreError),
+    Restore(#[from] RestoreError),
+    #[error("cannot read {}", path.display())]
+    Read { path: PathBuf, source: io::Error },
     /// The stream ended before the first byte.
     #[error("the node sent an empty snapshot; see its log")]
     Empty,
@@ -72,11 +77,39 @@ pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<S
     ))
 }
 
+/// Where the metadata of a restore comes from.
+#[derive(Debug)]
+pub(crate) enum Origin {
+    File(PathBuf),
+    Store(Box<Source>),
+}
+
 /// Creates the data directory for the first node of a new cluster.
-pub(super) fn restore(restore: &Restore) -> Result<String, BackupError> {
-    let Restore { snapshot, data_dir, node_id, address } = restore;
-    progress(format_args!("reading {}", snapshot.display()));
-    let cluster = roadstead_node::restore(data_dir, snapshot, *node_id, &address.to_string(), SystemClock.now())?;
+pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String, BackupError> {
+    let Restore { data_dir, node_id, address, .. } = restore;
+    match (roadstead_node::is_unused(data_dir).map_err(RestoreError::Directory)?, restore.if_empty) {
+        (true, _) => {}
+        (false, true) => {
+            return Ok(format!(
+                "Nothing was restored: {} is not empty.
+",
+                shell_word(data_dir.display())
+            ));
+        }
+        (false, false) => return Err(RestoreError::Node(NotEmpty { directory: data_dir.clone() }).into()),
+    }
+    let snapshot = match origin {
+        Origin::File(path) => {
+            progress(format_args!("reading {}", path.display()));
+            File::open(&path).map_err(|source| BackupError::Read { path, source })?
+        }
+        Origin::Store(source) => {
+            create_private(data_dir).map_err(RestoreError::Directory)?;
+            source.download(restore.backup, data_dir).await?.0
+        }
+    };
+    let cluster = roadstead_node::restore(data_dir, &snapshot, *node_id, &address.to_string(), SystemClock.now());
+    let cluster = cluster.map_err(RestoreError::Node)?;
     let data_dir = shell_word(data_dir.display());
     let address = shell_word(address);
     Ok(format!(

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use roadstead_cli_common::text_forms::HostPort;
 
 use crate::settings::tls::ClusterTlsOptions;
+use crate::startup::restore::Wanted;
 
 /// Start of the long help text. Set where the command is listed, because the flattened structs would replace it here.
 pub(crate) const LONG_ABOUT: &str = "\
@@ -49,7 +50,7 @@ pub(crate) enum Command {
     Transfer(Transfer),
     /// Save the metadata to a snapshot file
     Snapshot(Snapshot),
-    /// Create the data directory for the first node of a new cluster from a snapshot file, without calling a node
+    /// Create the data directory for the first node of a new cluster from a backup or a snapshot file, without calling a node
     Restore(Restore),
 }
 
@@ -142,9 +143,21 @@ pub(crate) struct Snapshot {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
-    /// A file from `roadstead cluster snapshot`
+    /// The configuration file of a gateway, which names the bucket and the secret key. Its environment variables apply too
     #[arg(long, value_name = "FILE")]
-    pub(crate) snapshot: PathBuf,
+    pub(crate) config: Option<PathBuf>,
+
+    /// The backup in the bucket, such as 2027-01-15T080000Z
+    #[arg(long, value_name = "NAME", default_value = "newest")]
+    pub(crate) backup: Wanted,
+
+    /// A file from `roadstead cluster snapshot`, to use instead of a backup
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "backup"])]
+    pub(crate) snapshot: Option<PathBuf>,
+
+    /// Succeed without a change if the data directory is not empty
+    #[arg(long)]
+    pub(crate) if_empty: bool,
 
     /// The data directory to create. If it exists, it must be empty
     #[arg(long, value_name = "DIRECTORY")]

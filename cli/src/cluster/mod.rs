@@ -14,7 +14,7 @@ mod status;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use backup::BackupError;
+use backup::{BackupError, Origin};
 use call::{Admin, CallError};
 use flags::{Add, Command, NodeAccess, Restore};
 use roadstead_cli_common::exit::sentence;
@@ -22,6 +22,7 @@ use roadstead_cli_common::text_forms::HostPort;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_rpc::ProcessRole;
 
+use crate::gateway;
 use crate::settings::tls::{ClusterTlsOptions, TlsError};
 use crate::startup::process::ProcessError;
 pub(crate) use flags::{Flags, LONG_ABOUT};
@@ -40,7 +41,7 @@ pub(crate) enum Plan {
     /// Calls a running node.
     Call(Admin, Request),
     /// Needs no running node.
-    Restore(Restore),
+    Restore(Restore, Origin),
 }
 
 #[derive(Debug)]
@@ -59,6 +60,8 @@ pub(crate) enum PlanError {
     Tls(#[from] TlsError),
     #[error("{NODE_VARIABLE} is not a valid address: set it to HOST:PORT, such as 10.0.0.1:7000, or use --node")]
     Variable,
+    #[error(transparent)]
+    Gateway(#[from] gateway::PlanError),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +86,13 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
         }
         Command::Remove(remove) => (remove.access, Request::Remove { node: remove.id }),
         Command::Transfer(transfer) => (transfer.access, Request::Transfer { to: transfer.to }),
-        Command::Restore(restore) => return Ok(Plan::Restore(restore)),
+        Command::Restore(restore) => {
+            let origin = match &restore.snapshot {
+                Some(file) => Origin::File(file.clone()),
+                None => Origin::Store(Box::new(gateway::backup_source(restore.config.as_deref(), &variable)?)),
+            };
+            return Ok(Plan::Restore(restore, origin));
+        }
         Command::Snapshot(snapshot) => {
             (snapshot.access, Request::Snapshot { out: snapshot.out, local: snapshot.local })
         }
@@ -111,7 +120,7 @@ pub(crate) fn run(plan: Plan) -> Result<(), ClusterError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ProcessError::from)?;
     let output = match plan {
         Plan::Call(admin, request) => runtime.block_on(perform(&admin, request))?,
-        Plan::Restore(restore) => backup::restore(&restore)?,
+        Plan::Restore(restore, origin) => runtime.block_on(backup::restore(&restore, origin))?,
     };
     Ok(roadstead_cli_common::exit::print(&output)?)
 }

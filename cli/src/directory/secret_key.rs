@@ -31,6 +31,13 @@ pub(crate) enum SecretKeyError {
         path.display()
     )]
     Lost { upstream: String, path: PathBuf },
+    /// The key is lost, and backups may be encrypted with it.
+    #[error(
+        "the secret key of this server is not here, and its backups need it; restore {}, or set {SECRET_KEY_VARIABLE}. If it is lost, \
+         write a new one (openssl rand -hex 32) to that file, and keep a copy",
+        .0.display()
+    )]
+    Missing(PathBuf),
     /// The key does not open a stored password.
     #[error(
         "the stored password of upstream `{upstream}` cannot be opened with the key of {origin}: {source}; \
@@ -62,6 +69,9 @@ pub(crate) fn obtain(
     // A new key would hide the loss of the old one.
     if let Some(upstream) = stored.upstreams.iter().find(|upstream| upstream.settings.credentials.is_some()) {
         return Err(SecretKeyError::Lost { upstream: upstream.settings.name.clone(), path: path.to_owned() });
+    }
+    if !stored.signing_keys.is_empty() {
+        return Err(SecretKeyError::Missing(path.to_owned()));
     }
     let keyring = Keyring::generate().map_err(SecretKeyError::Make)?;
     private_file::create(path, &keyring.to_hex()).map_err(failed)?;

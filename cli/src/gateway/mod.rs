@@ -11,13 +11,16 @@ mod wait_for_cluster;
 use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write as _};
+use std::path::Path;
 
+use roadstead_proto::configuration::secret::Secret;
 use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::reqwest_exchange::TransportError;
 use tokio_util::sync::CancellationToken;
 
-use crate::settings::Overrides;
+use crate::settings::{Overrides, SECRET_KEY_VARIABLE, Variable, resolve_storage};
 use crate::startup::process::{self, ProcessError};
+use crate::startup::restore::{RestoreError, Source};
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 use settings::ClusterSettingsError;
 pub(crate) use settings::GatewayOptions;
@@ -30,6 +33,14 @@ pub(crate) enum PlanError {
     Settings(#[from] ClusterSettingsError),
     #[error(transparent)]
     Transport(#[from] TransportError),
+    #[error("an environment variable is not valid; `roadstead gateway --check-config` names it")]
+    Variable(#[from] clap::Error),
+    #[error(
+        "no bucket is configured; set --config to the configuration file of a gateway, or --snapshot to a snapshot file"
+    )]
+    NoBackups,
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +67,21 @@ pub(crate) fn plan(
     let exchange = ReqwestExchange::new(&settings.transport)?;
     let identities = ReqwestExchange::new(&settings.transport.clone().to_any_address())?;
     Ok(Plan { settings, cluster, exchange, identities })
+}
+
+/// The backups of the gateway with this configuration file and environment. Its other settings need not be valid on this machine.
+pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<Source, PlanError> {
+    let options = Overrides::<GatewayOptions>::of_environment(config)?.merge().map_err(ClusterSettingsError::from)?;
+    let GatewayOptions { cluster, pulls, .. } = options;
+    let storage =
+        resolve_storage(&pulls.storage, variable).map_err(|error| ClusterSettingsError::Settings(error.into()))?;
+    if storage.bucket.is_none() && cluster.shared_directory.is_none() {
+        return Err(PlanError::NoBackups);
+    }
+    let key = variable(SECRET_KEY_VARIABLE).map(|key| Secret::new(key.to_string_lossy()));
+    let data_dir = pulls.data_dir.unwrap_or_else(|| settings::DEFAULTS.data_dir.into());
+    let key_file = cluster.secret_key_file.unwrap_or_else(|| data_dir.join("secret-key"));
+    Ok(Source::new(storage.bucket, cluster.shared_directory.unwrap_or_default(), key.as_ref(), key_file)?)
 }
 
 /// Serves until a signal ends it.

@@ -13,7 +13,7 @@ use crate::settings::cluster_options::ClusterOptions;
 use crate::settings::tls::{ClusterTlsOptions, TlsError};
 use crate::settings::{self, FileError, PullOptions, RoleDefaults, Settings, SettingsError, Variable};
 
-const DEFAULTS: RoleDefaults = RoleDefaults {
+pub(super) const DEFAULTS: RoleDefaults = RoleDefaults {
     data_dir: "./roadstead-gateway",
     // Load balancers probe every second or two.
     drain_delay: DurationText(Duration::from_secs(3)),

@@ -144,6 +144,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         leases: meta,
         store: storage.store,
         segments: storage.segments,
+        cluster_objects: storage.cluster_objects,
         regions,
         exchange,
         identities,
@@ -157,6 +158,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         .await?
         .with_peers(peers)
         .with_web_interface(WebInterface::new);
+    banner.warnings.extend(gateway.check_owner().await);
     Ok(Some(Started { gateway, pulls, admin, banner, directory }))
 }
 

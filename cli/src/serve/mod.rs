@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::settings::{self, Overrides, PullOptions, RoleDefaults, SettingsError};
 use crate::startup::listen::{ListenError, Listeners};
 use crate::startup::process::{self, ProcessError};
+use crate::startup::restore::Wanted;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 pub(crate) use start::Plan;
 use start::{StartError, Started};
@@ -60,12 +61,13 @@ impl fmt::Display for Plan {
 /// Validates the settings. Reads files and the environment, writes nothing.
 pub(crate) fn plan(
     options: Overrides<PullOptions>,
+    restore: Option<Wanted>,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<Plan, PlanError> {
     let settings = settings::resolve(options.merge().map_err(SettingsError::from)?, DEFAULTS, &variable)?;
     let exchange = ReqwestExchange::new(&settings.transport)?;
     let identities = ReqwestExchange::new(&settings.transport.clone().to_any_address())?;
-    Ok(Plan { settings, exchange, identities })
+    Ok(Plan { settings, restore, exchange, identities })
 }
 
 /// Serves until a signal ends it.

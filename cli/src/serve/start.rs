@@ -3,12 +3,13 @@
 //! The order matters. Listeners are bound before this runs. The directory is locked before anything in it is read. The
 //! secret key is checked against the stored passwords before anything new is stored. No upstream is called.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use roadstead_base::telemetry::{Telemetry, TelemetryError};
 use roadstead_gateway::{Components, Gateway};
 use roadstead_node::Node;
-use roadstead_proto::clock::SystemClock;
+use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::MetaStore;
@@ -30,12 +31,15 @@ use crate::startup::configure::{self, ConfigureError, Configured};
 use crate::startup::gateway_config::{self, GatewayDirectories};
 use crate::startup::listen::Listeners;
 use crate::startup::open_buckets::{self, BlobsError};
+use crate::startup::restore::{RestoreError, Source, Wanted};
 use crate::startup::{first_start, process_metrics};
 
 /// Everything that is validated before the start.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(super) settings: Settings,
+    /// The backup to start from.
+    pub(super) restore: Option<Wanted>,
     pub(super) exchange: ReqwestExchange,
     pub(super) identities: ReqwestExchange,
 }
@@ -55,9 +59,13 @@ pub(crate) enum StartError {
     Directory(#[from] DirectoryError),
     #[error("the metadata cannot be opened")]
     Node(#[from] roadstead_node::StartError),
+    #[error("{} belongs to a cluster of several nodes; start `roadstead node` and `roadstead gateway`, and disable `serve`", .0.display())]
+    Grown(PathBuf),
     /// The metadata node stopped during the start.
     #[error(transparent)]
     NodeStopped(#[from] roadstead_node::Stopped),
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
     #[error(transparent)]
     Blobs(#[from] BlobsError),
     #[error(transparent)]
@@ -73,18 +81,26 @@ pub(crate) enum StartError {
 }
 
 pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &CancellationToken) -> Result<Started, StartError> {
-    let Plan { settings, exchange, identities } = plan;
+    let Plan { settings, restore, exchange, identities } = plan;
     let directory = Directory::open(&settings.data_dir)?.with_blobs()?;
     let telemetry = Telemetry::new()?.with_token(settings.metrics_token.clone());
     process_metrics::observe(&telemetry.meter(), "serve");
     let clock = Arc::new(SystemClock);
 
     let node_config = roadstead_node::Config::alone(directory.node());
+    let not_restored = match restore {
+        Some(wanted) => restore_if_new(wanted, &settings, &directory, &node_config).await?,
+        None => None,
+    };
     let node_components = roadstead_node::Components { clock: clock.clone(), ..Default::default() };
     let meter = telemetry.meter();
+    let id = node_config.node_id;
     let node = Node::start(node_config, node_components).await?;
     let [exchange, identities] = [exchange, identities].map(|exchange| Arc::new(ReplaceableExchange::new(exchange)));
     Certificates::default().with_pulls(&settings, &exchange, &identities).watch(telemetry.expiries(), stop.clone());
+    if node.status().voters.iter().any(|voter| *voter != id) {
+        return Err(StartError::Grown(directory.node()));
+    }
     node.ready().await?;
     let meta = node.meta();
 
@@ -112,7 +128,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let regions = open_buckets::regions(&settings, &directories.region, &checksum_keys, &meter)?;
     let of_registry = Banner::of(first_start::first_registry(&configuration));
     let link = sign_in_link::create(&stored, &settings, listeners.pulls_at, &token.token);
-    let banner = Banner {
+    let mut banner = Banner {
         listen: listeners.pulls_at,
         public_url: settings.public_url.clone(),
         admin: listeners.admin_at,
@@ -130,6 +146,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         leases: meta,
         store: storage.store,
         segments: storage.segments,
+        cluster_objects: storage.cluster_objects,
         regions,
         exchange,
         identities,
@@ -141,7 +158,29 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     };
     let gateway = Gateway::start(gateway_config::config(&settings, directories), components).await?;
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
+    banner.warnings.extend(not_restored.into_iter().chain(gateway.check_owner().await));
     Ok(Started { node, gateway, banner, directory })
+}
+
+/// Restores a backup, unless the data directory has metadata. Returns a warning if it has.
+async fn restore_if_new(
+    wanted: Wanted,
+    settings: &Settings,
+    directory: &Directory,
+    node: &roadstead_node::Config,
+) -> Result<Option<String>, RestoreError> {
+    if !roadstead_node::is_unused(&node.data_dir).map_err(RestoreError::Directory)? {
+        let path = node.data_dir.display();
+        return Ok(Some(format!(
+            "--restore has no effect, because {path} has metadata: remove the flag, or move that folder away to restore"
+        )));
+    }
+    let key = settings.secret_key.as_ref();
+    let source = Source::new(settings.storage.bucket.clone(), directory.blobs(), key, directory.secret_key())?;
+    let (snapshot, backup) = source.download(wanted, directory.path()).await?;
+    roadstead_node::restore(&node.data_dir, &snapshot, node.node_id, &node.address, SystemClock.now())?;
+    tracing::info!(%backup, "restored a backup of the metadata");
+    Ok(None)
 }
 
 /// The stored configuration and the admin token of this server.

@@ -103,6 +103,10 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "SIZE")]
     pub(crate) storage_budget: Option<SizeText>,
 
+    /// Time between two backups of the metadata to the object store; 0s turns them off [default: 4h]
+    #[arg(long, value_name = "DURATION", hide_short_help = true)]
+    pub(crate) backup_interval: DurationText,
+
     /// Images that are not deleted to make room while their group takes no more than its part of the storage, such as
     /// `group platform/ci base/**` or `upstream docker-hub library/python:3.*`. Without an owner, those of the group `default`. May be
     /// repeated
@@ -202,6 +206,7 @@ impl Default for PullOptions {
             drain_timeout: DurationText(Duration::from_secs(60)),
             min_free_space: SizeText(limits::MIN_FREE_SPACE_DEFAULT),
             storage_budget: None,
+            backup_interval: DurationText(Duration::from_secs(4 * 3600)),
             protected_images: Vec::new(),
             blob_memory: None,
             blob_disk: None,

@@ -33,6 +33,13 @@ pub(crate) struct Overrides<T> {
 }
 
 impl<T: Args + DeserializeOwned> Overrides<T> {
+    /// The options of a role that is started without flags, but for this configuration file.
+    pub(crate) fn of_environment(config: Option<&Path>) -> Result<Self, clap::Error> {
+        let command = without_empty_variables(Self::augment_args(Command::new("roadstead").no_binary_name(true)));
+        let flag = config.into_iter().flat_map(|file| [OsStr::new("--config"), file.as_os_str()]);
+        Self::from_arg_matches(&command.try_get_matches_from(flag)?)
+    }
+
     /// Whether the role should print its settings instead of starting.
     pub(crate) fn is_check(&self) -> bool {
         self.file.check_config

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use roadstead_base::config::{AnonymousPull, Config, Limits, Prefetch, SpaceSettings, StorageLimit, Timeouts};
 use roadstead_cli_common::own_secrets;
@@ -61,6 +62,10 @@ pub(crate) fn config(settings: &Settings, directories: GatewayDirectories) -> Co
             protected_images: options.protected_images.iter().map(|images| images.0.clone()).collect(),
             ..SpaceSettings::default()
         },
+        // Backups are named by their second.
+        backup_interval: Some(options.backup_interval.0)
+            .filter(|interval| !interval.is_zero())
+            .map(|interval| interval.max(Duration::from_secs(1))),
         redirects: settings.storage.redirects.clone(),
         prefetch: NonZeroUsize::new(options.prefetch).map(|at_once| Prefetch { at_once }),
         spool_dir: directories.spool_dir,

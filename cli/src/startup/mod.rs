@@ -11,4 +11,5 @@ pub(crate) mod open_buckets;
 pub(crate) mod probes;
 pub(crate) mod process;
 pub(crate) mod process_metrics;
+pub(crate) mod restore;
 pub(crate) mod signals;

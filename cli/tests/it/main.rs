@@ -7,6 +7,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod backups;
 mod client;
 mod cluster;
 mod drain;

@@ -2,7 +2,7 @@
 
 use roadstead_api::{ObjectLine, RuleChanges};
 use roadstead_base::metadata::snapshot::Snapshot;
-use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
 use roadstead_proto::metadata::command::Command;
@@ -30,6 +30,10 @@ fn change(action: &'static str, id: Option<u64>, name: Option<&str>, group: Opti
 /// can be misused to explore a network.
 pub(super) fn tried(group: GroupId, stored: Option<UpstreamId>, at: &Origin) -> AuditedChange {
     change("upstream.test", stored.map(|id| id.0), Some(at.as_str()), Some(group))
+}
+
+pub(super) fn taken_over(region: &RegionId) -> AuditedChange {
+    change("storage.take_over", None, Some(&region.to_string()), None)
 }
 
 /// The ID of the object that a command has created.

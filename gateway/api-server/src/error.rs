@@ -45,6 +45,8 @@ pub(super) enum ApiError {
     CutOff,
     /// The store of the audit log does not answer.
     Audit,
+    /// The object store does not answer.
+    Store,
     /// Too many concurrent queries of the audit log.
     Busy,
     /// An internal error. The text is for the log.
@@ -158,6 +160,10 @@ fn rendering(error: &ApiError) -> (StatusCode, Value) {
         ApiError::Audit => message(
             StatusCode::SERVICE_UNAVAILABLE,
             "Service Unavailable: the store of the audit log is unreachable; try again later",
+        ),
+        ApiError::Store => message(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Service Unavailable: the object store is unreachable; try again later",
         ),
         ApiError::Busy => message(
             StatusCode::SERVICE_UNAVAILABLE,

@@ -18,6 +18,7 @@ use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::steering::Steering;
 use roadstead_cache::stored_objects::StoredObjects;
+use roadstead_cache::upkeep::backups::Backups;
 use roadstead_cache::upkeep::store_space::Scrubber;
 use roadstead_cache::warm_up::WarmUp;
 use roadstead_proto::cache::entry::{CachedEntry, EntryRef};
@@ -118,6 +119,7 @@ pub struct DiagnosisServices {
     pub steering: Arc<Steering>,
     pub client: Arc<UpstreamClient>,
     pub failures: Arc<ClusterFailures>,
+    pub backups: Arc<Backups>,
     pub session: Arc<Session>,
     /// `None` if the metadata is in this process.
     pub nodes: Option<GrpcMeta>,

@@ -59,6 +59,8 @@ pub struct Config {
     /// kept, and audit records are dropped.
     pub min_free_bytes: u64,
     pub space: SpaceSettings,
+    /// Time between two backups of the metadata. `None`: no backups.
+    pub backup_interval: Option<Duration>,
     /// Redirects of clients to the object store. `None`: no redirects.
     pub redirects: Option<Redirects>,
     /// Prefetching of blobs. `None`: no prefetching.
@@ -89,6 +91,7 @@ impl Config {
             audit_dir: directory.join("audit"),
             min_free_bytes: 0,
             space: SpaceSettings::default(),
+            backup_interval: None,
             redirects: None,
             prefetch: None,
             drain_delay: Duration::ZERO,

@@ -90,6 +90,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             steering: Arc::clone(&services.warm_up.steering),
             client: Arc::clone(&client),
             failures: Arc::clone(&services.failures),
+            backups: Arc::clone(&services.backups),
             session,
             nodes: services.nodes.clone(),
         }),

@@ -67,6 +67,7 @@ pub(super) fn start(
         stop.clone(),
     )));
     spawn(Box::pin(Arc::clone(clock_check).run(stop.clone())));
+    spawn(Box::pin(Arc::clone(&services.backups).run(stop.clone())));
 
     // Remove and add content.
     spawn(Box::pin(daily_sweep::run(Arc::clone(meta), Arc::clone(clock_check), stop.clone())));

@@ -13,7 +13,7 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
 use roadstead_rpc::Dialer;
 use roadstead_storage::blob::BlobStore;
-use roadstead_storage::object::Segments;
+use roadstead_storage::object::{ClusterObjects, Segments};
 
 /// The services that a gateway uses.
 pub struct Components {
@@ -26,6 +26,8 @@ pub struct Components {
     pub store: Arc<dyn BlobStore>,
     /// The segments of the audit log.
     pub segments: Segments,
+    /// The owner of the store, and the backups.
+    pub cluster_objects: ClusterObjects,
     /// The blob stores of the other regions that this gateway may read.
     pub regions: HashMap<RegionId, Arc<dyn BlobStore>>,
     /// Sends requests to upstreams.

@@ -40,6 +40,7 @@ use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
 use roadstead_base::metrics::load::Load;
 use roadstead_cache::fetch::peer_service::PeerService;
+use roadstead_cache::upkeep::store_space::OwnerError;
 pub use sign_out::WebSessions;
 
 pub struct Gateway {
@@ -55,6 +56,8 @@ type Incoming = BoxStream<'static, io::Result<Box<dyn Connection>>>;
 
 /// How long connections to other gateways may take to close.
 const PEERS_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a start waits for the owner of the object store. The check is repeated in the background.
+const OWNER_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Gateway {
     /// Loads the configuration. Sends no request to an upstream.
@@ -65,6 +68,12 @@ impl Gateway {
             let public = PublicHandler::new(&services);
             Ok(Self { services, task_inputs, public, certificate, peers: None })
         })
+    }
+
+    /// Checks before the first pull whether the object store belongs to another cluster. Returns the warning if it does.
+    pub async fn check_owner(&self) -> Option<String> {
+        let checked = tokio::time::timeout(OWNER_CHECK_TIMEOUT, self.services.scrubber.owner.check()).await.ok()?;
+        checked.err().filter(|error| matches!(error, OwnerError::Other { .. })).map(|error| error.to_string())
     }
 
     /// Serves a web interface below `/ui` of the public listener.

@@ -25,7 +25,8 @@ use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::steering::Steering;
 use roadstead_cache::stored_objects::StoredObjects;
-use roadstead_cache::upkeep::store_space::Scrubber;
+use roadstead_cache::upkeep::backups::Backups;
+use roadstead_cache::upkeep::store_space::{BucketOwner, Scrubber};
 use roadstead_cache::warm_up::WarmUp;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::MetaStore;
@@ -82,6 +83,7 @@ pub(super) struct Services {
     pub(super) recent_pulls: Arc<RecentPulls>,
     pub(super) warm_up: Arc<WarmUp>,
     pub(super) scrubber: Arc<Scrubber>,
+    pub(super) backups: Arc<Backups>,
 }
 
 /// The parts that one background task each takes for itself.
@@ -101,7 +103,7 @@ impl Services {
         let metrics = Metrics::new(&components.telemetry.meter());
         let statistics = Arc::new(Statistics::new(Arc::clone(&components.meta), metrics.audit.clone()));
         let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
-        let Components { meta, nodes, segments, identities, keyring, telemetry, .. } = components;
+        let Components { meta, nodes, segments, cluster_objects, identities, keyring, telemetry, .. } = components;
         let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
         let blobs = Arc::new(fetch.blobs(
             Arc::clone(&meta),
@@ -110,7 +112,12 @@ impl Services {
         ));
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
-            steering: Arc::new(Steering::new(Arc::clone(&resolver), Arc::clone(&meta), Arc::clone(&fetch.snapshots), Arc::clone(&fetch.clock))),
+            steering: Arc::new(Steering::new(
+                Arc::clone(&resolver),
+                Arc::clone(&meta),
+                Arc::clone(&fetch.snapshots),
+                Arc::clone(&fetch.clock),
+            )),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
             blobs: Arc::clone(&blobs),
@@ -120,7 +127,15 @@ impl Services {
             client: Arc::clone(&fetch.client),
             usage: Arc::clone(&usage),
         });
+        let owner = BucketOwner {
+            meta: Arc::clone(&meta),
+            store: cluster_objects,
+            objects: Arc::clone(&fetch.objects),
+            region: config.region.clone(),
+        };
+        let backups = Arc::new(backups(&config, &fetch, owner.clone(), &keyring));
         let scrubber = Arc::new(Scrubber {
+            owner,
             meta: Arc::clone(&meta),
             store: Arc::clone(&fetch.store),
             clock: Arc::clone(&clock),
@@ -147,6 +162,7 @@ impl Services {
         let identity = fetch.dialer.identity().cloned();
         let health = Health::new(
             Arc::clone(&fetch.store),
+            Arc::clone(&fetch.objects),
             Arc::clone(&fetch.session),
             telemetry,
             identity,
@@ -181,6 +197,7 @@ impl Services {
             recent_pulls,
             warm_up,
             scrubber,
+            backups,
         };
         Ok((services, TaskInputs { audit_tasks, audit_retention, refusals }))
     }
@@ -313,6 +330,11 @@ fn open_audit(
         reader,
         AuditRetention { segments, space, log, clock: Arc::clone(clock), metrics: fetch.metrics.audit.clone() },
     ))
+}
+
+fn backups(config: &Config, fetch: &FetchServices, owner: BucketOwner, keyring: &Arc<Keyring>) -> Backups {
+    let FetchServices { session, clock, metrics, .. } = fetch.clone();
+    Backups::new(owner, session, Arc::clone(keyring), clock, metrics.space, config.backup_interval)
 }
 
 fn story_log(config: &Config, fetch: &FetchServices, meta: &Arc<dyn MetaStore>) -> StoryLog {

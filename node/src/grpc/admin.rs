@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 use crate::membership::{MembershipError, NewMember};
+use crate::raft::export;
 
 /// Number of times that a call was forwarded. The limit prevents endless forwarding while the leader keeps changing.
 const HOPS_HEADER: &str = "roadstead-hops";
@@ -169,7 +170,7 @@ impl Admin for Service {
     type SnapshotStream = SnapshotPieces;
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<SnapshotPieces>, Status> {
-        self.admit_admin(&request)?;
+        self.guard.admit(&request, CallKind::Snapshot)?;
         if !request.get_ref().local {
             match self.node.meta().configuration(Consistency::Linearizable).await {
                 Ok(_) => {}
@@ -188,7 +189,14 @@ impl Admin for Service {
             }
         }
         let view = self.node.meta().state.read().map_err(|error| Status::unavailable(error.to_string()))?;
-        let pieces = super::export::pieces(view).take_until(self.closing.clone().cancelled_owned());
-        Ok(Response::new(Box::pin(pieces)))
+        let pieces = export::pieces(view).map(|piece| match piece {
+            Ok(data) => Ok(pb::SnapshotPiece { data }),
+            Err(error) => Err(Status::data_loss(format!("failed to read the metadata: {error}"))),
+        });
+        // Without the error, a snapshot that is cut off would look complete.
+        let closing = self.closing.clone();
+        let is_cut = async move { closing.is_cancelled().then(|| Err(Status::unavailable("the node stops"))) };
+        let end = futures::stream::once(is_cut).filter_map(std::future::ready);
+        Ok(Response::new(Box::pin(pieces.take_until(self.closing.clone().cancelled_owned()).chain(end))))
     }
 }

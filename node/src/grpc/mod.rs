@@ -4,7 +4,6 @@
 //! `roadstead_rpc`.
 
 mod admin;
-mod export;
 mod lease;
 mod meta;
 mod raft;

@@ -22,6 +22,10 @@ use roadstead_rpc::pb::admin::v1 as pb;
 use crate::net::Net;
 use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
 
+fn open(file: &Path) -> std::fs::File {
+    std::fs::File::open(file).expect("a file")
+}
+
 async fn export(net: &Net) -> PathBuf {
     let mut pieces = net.admin(1).snapshot(pb::SnapshotRequest::default()).await.expect("a snapshot").into_inner();
     let mut bytes = Vec::new();
@@ -44,7 +48,8 @@ async fn a_group_is_restored_from_a_snapshot_of_another_and_grows() {
     let old = net.node(1).status().applied.expect("something is applied");
 
     let mut new = Net::new();
-    let cluster = restore(&new.directory(5), &file, 5, "somewhere:1", SystemClock.now()).expect("it is restored");
+    let cluster =
+        restore(&new.directory(5), &open(&file), 5, "somewhere:1", SystemClock.now()).expect("it is restored");
     assert_ne!(Some(cluster.as_str()), net.node(1).cluster(), "the new group has its own name");
     new.start(5).await;
     new.node(5).ready().await.expect("it leads");
@@ -70,25 +75,25 @@ async fn a_used_directory_and_an_incomplete_snapshot_are_refused() {
     let net = Net::group(1).await;
     bootstrap(&net.meta(1)).await;
     let file = export(&net).await;
-    let used = restore(&net.directory(1), &file, 1, "somewhere:1", SystemClock.now());
+    let used = restore(&net.directory(1), &open(&file), 1, "somewhere:1", SystemClock.now());
     assert!(matches!(used, Err(RestoreError::NotEmpty { .. })), "{used:?}");
     let whole = std::fs::read(&file).expect("the file");
     for length in [0, 1, whole.len() / 2, whole.len() - 1] {
         std::fs::write(&file, &whole[..length]).expect("a shorter file");
-        let truncated = restore(&net.directory(9), &file, 9, "somewhere:1", SystemClock.now());
+        let truncated = restore(&net.directory(9), &open(&file), 9, "somewhere:1", SystemClock.now());
         assert!(matches!(truncated, Err(RestoreError::Snapshot(_))), "{length}: {truncated:?}");
         assert!(!net.directory(9).exists());
     }
     let mut damaged = whole.clone();
     damaged[whole.len() / 2] ^= 1;
     std::fs::write(&file, damaged).expect("a damaged file");
-    assert!(restore(&net.directory(9), &file, 9, "somewhere:1", SystemClock.now()).is_err());
+    assert!(restore(&net.directory(9), &open(&file), 9, "somewhere:1", SystemClock.now()).is_err());
 }
 
 /// A running group whose only member, node 1, was restored at this time.
 async fn restored(file: &Path, now: Timestamp) -> Net {
     let mut net = Net::new();
-    restore(&net.directory(1), file, 1, "somewhere:1", now).expect("it is restored");
+    restore(&net.directory(1), &open(file), 1, "somewhere:1", now).expect("it is restored");
     net.start(1).await;
     net.node(1).ready().await.expect("it leads");
     net

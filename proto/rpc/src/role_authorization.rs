@@ -10,10 +10,12 @@ use crate::identity::{Identity, ProcessRole};
 /// What a call is for.
 #[derive(Debug, Clone, Copy)]
 pub enum CallKind {
-    /// Changes of the members, and backups.
+    /// Changes of the members.
     Administration,
     /// The status of a node.
     Status,
+    /// A snapshot of the metadata. Gateways write the backups.
+    Snapshot,
     /// Reads, writes and watches of the metadata, sessions and leases.
     Metadata,
     /// Replication and elections.
@@ -27,7 +29,7 @@ impl CallKind {
         use ProcessRole::{Admin, Gateway, Node};
         match self {
             Self::Administration => &[Admin, Node],
-            Self::Status => &[Admin, Node, Gateway],
+            Self::Status | Self::Snapshot => &[Admin, Node, Gateway],
             Self::Metadata | Self::Download => &[Gateway],
             Self::Raft => &[Node],
         }

@@ -23,6 +23,7 @@ mod watch;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::stream::BoxStream;
 
 use crate::cache::cleanup_preview::{Preview, PreviewQuery};
 use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, TagEntry, TagKey, Usage};
@@ -57,6 +58,9 @@ macro_rules! expect {
     };
 }
 
+/// A snapshot file, in pieces.
+pub type SnapshotPieces = BoxStream<'static, Result<Vec<u8>, MetaError>>;
+
 /// Configuration and cache entries.
 ///
 /// Implementations provide `read`, `propose` and `watch`. The other methods are `read` with the type of its response.
@@ -70,6 +74,11 @@ pub trait MetaStore: Send + Sync + 'static {
 
     /// Every change after `after`, in order.
     async fn watch(&self, after: Revision) -> Result<Watch, MetaError>;
+
+    /// The whole current metadata, for a backup. Only a raft group has the snapshots that a restore needs.
+    async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
+        Err(MetaError::Unavailable("the metadata is not in a raft group".to_owned()))
+    }
 
     /// The whole configuration.
     async fn configuration(&self, consistency: Consistency) -> Result<Configuration, MetaError> {

@@ -140,10 +140,6 @@ impl BlobStore for TieredStore {
         self.loader.slow.abort_uploads(begun_before).await
     }
 
-    async fn claim(&self, owner: &str) -> Result<String, StorageError> {
-        self.loader.slow.claim(owner).await
-    }
-
     async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
         self.loader.slow.time().await
     }

@@ -19,7 +19,7 @@ use crate::error::{Operation, StorageError};
 use crate::key;
 use crate::memory_use::buffer_pool::Pool;
 use crate::memory_use::caches::ChecksumMemory;
-use crate::object::error::{from_file_error, translate, without_object};
+use crate::object::error::{from_file_error, translate};
 
 pub(super) struct Inner {
     pub(super) store: Arc<dyn ObjectStore>,
@@ -62,27 +62,6 @@ impl Inner {
             pool: Arc::default(),
             upload_budget: Arc::new(Semaphore::new(options.upload_permits() as usize)),
             writers: Arc::default(),
-        }
-    }
-
-    /// See [`crate::blob::BlobStore::claim`]. A directory needs no note, because its process locks it.
-    pub(super) async fn claim(&self, owner: &str) -> Result<String, StorageError> {
-        if self.local.is_some() {
-            return Ok(owner.to_owned());
-        }
-        let path = crate::blob::OWNER.into();
-        let failed = |error| without_object(Operation::Probe, error);
-        match self.store.get(&path).await {
-            Ok(note) if note.meta.size <= 256 => {
-                let text = note.bytes().await.map_err(failed)?;
-                Ok(String::from_utf8_lossy(&text).trim().to_owned())
-            }
-            Ok(_) => Ok("an unknown program".to_owned()),
-            Err(object_store::Error::NotFound { .. }) => {
-                self.store.put(&path, format!("{owner}\n").into()).await.map_err(failed)?;
-                Ok(owner.to_owned())
-            }
-            Err(error) => Err(failed(error)),
         }
     }
 

@@ -37,11 +37,12 @@ async fn remove_probes(inner: &Inner, before: Timestamp) -> object_store::Result
     Ok(())
 }
 
-/// Removes uncommitted files, and the folders of days whose audit records were deleted. A start does not remove them from a
+/// Removes uncommitted files, and the folders of audit records and backups that were deleted. A start does not remove them from a
 /// directory that other gateways use. Blocks.
 fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
     let is_old = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).is_ok_and(|at| at < before);
-    let days: Vec<PathBuf> = paths_in(&root.join(key::SEGMENTS))?.filter(|path| path.is_dir()).collect();
+    let dated = paths_in(&root.join(key::SEGMENTS))?.chain(paths_in(&root.join(key::BACKUPS))?);
+    let days: Vec<PathBuf> = dated.filter(|path| path.is_dir()).collect();
     let objects = key::ALGORITHMS.map(|algorithm| root.join(key::folder(algorithm)));
     for folder in objects.iter().chain(&days) {
         for path in paths_in(folder)? {

@@ -1,10 +1,11 @@
 //! The slow tier: objects in a directory or a bucket, each written once and verified when read.
 //!
 //! [`ObjectTier`] opens the store and implements [`crate::blob::BlobStore`]. Each operation has a file of its own. The files of the audit
-//! log are stored beside the objects, as [`Segments`].
+//! log are stored beside the objects, as [`Segments`], and so are the [`ClusterObjects`].
 
 mod audit_log_segments;
 mod cloud_error;
+mod cluster_objects;
 mod error;
 mod format_marker;
 mod handle;
@@ -20,8 +21,9 @@ mod tier;
 mod verify_blocks;
 mod write;
 
-pub use crate::key::SegmentName;
+pub use crate::key::{BackupName, BackupPart, SegmentName};
 pub use audit_log_segments::{Segment, SegmentError, Segments};
+pub use cluster_objects::{Backup, ClusterObjects};
 pub(crate) use error::{advised, without_object};
 pub use format_marker::BackendError;
 pub use local::LocalError;

@@ -149,10 +149,6 @@ impl BlobStore for ObjectTier {
         multipart_upload::abort_unfinished(&self.inner, begun_before).await
     }
 
-    async fn claim(&self, owner: &str) -> Result<String, StorageError> {
-        self.inner.claim(owner).await
-    }
-
     async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
         if self.inner.local.is_some() {
             return Ok(None);

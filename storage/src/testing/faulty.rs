@@ -130,6 +130,11 @@ impl FaultyStore {
         crate::open::stack(objects.unwrap(), config, meter).await
     }
 
+    /// The owner and the backups in this store.
+    pub fn cluster_objects(self: &Arc<Self>) -> crate::object::ClusterObjects {
+        ObjectTier::for_reading(Arc::clone(self) as _, &checksum_keys(), Options::cloud(0, 0)).cluster_objects()
+    }
+
     fn uploads(&self) -> &Uploads {
         self.uploads.as_ref().expect("the store was created by `FaultyStore::in_memory_bucket`")
     }

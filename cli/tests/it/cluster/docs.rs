@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use roadstead_testkit::cluster::SECRET_KEY;
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
+
+use crate::world::{TAG, World};
 
 const PAGE: &str = include_str!("../../../../docs/operators/cluster.md");
 
@@ -20,7 +23,8 @@ struct Page {
 impl Page {
     fn new() -> Self {
         // Below the range of ephemeral ports, where the system could take a port that is free here.
-        let first = std::process::id() % 6_000;
+        static PAGES: AtomicU32 = AtomicU32::new(0);
+        let first = (std::process::id() + 100 * PAGES.fetch_add(1, Ordering::Relaxed)) % 6_000;
         let mut free = (10_000..16_000)
             .cycle()
             .skip(first as usize)
@@ -144,4 +148,38 @@ fn a_gateway_starts_in_the_shell_of_an_administrator() {
     let (code, said) = check_after("export ROADSTEAD_CLUSTER_CERTIFICATE=roadstead-tls/admin.pem");
     assert_eq!(code, Some(64));
     assert!(said.ends_with("override the configuration file: ROADSTEAD_CLUSTER_CERTIFICATE\n"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn serve_grows_into_a_cluster_with_its_address_its_token_and_its_cache() {
+    let (world, page) = (World::new().await, Page::new());
+    let listen = &page.addresses["127.0.0.1:8080"];
+    let upstream = format!("--upstream {} --allow-upstream-network 127.0.0.0/8", world.upstream_arg());
+    let serve = Roadstead::start(
+        page.shell(&format!("exec roadstead serve --listen {listen} --admin-listen 127.0.0.1:0 {upstream}")),
+    );
+    world.pull(&serve, TAG).await;
+    page.run(&["certificates"]);
+    serve.stop();
+    world.upstream.stop().await;
+
+    let [first, gateway] = &page.commands("background: grown")[..] else { panic!("a node and a gateway") };
+    let start = |command: &str| Roadstead::spawn(page.shell(&format!("exec {command}")));
+    let (first, gateway) = (start(first), start(&format!("{gateway} --anonymous-pull true")).until_it_serves());
+    let others: Vec<_> = page.commands("background: nodes")[1..].iter().map(|command| start(command)).collect();
+    others.iter().for_each(|node| drop(node.printed_line("  roadstead cluster add")));
+    let mut script = page.commands("commands: members");
+    script.retain(|command| command != "roadstead cluster init");
+    let succeeds = |script: &str| {
+        let output = page.shell(script).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    succeeds(&script.join("\n"));
+
+    first.stop();
+    succeeds(&format!("roadstead token create after --url http://{listen} --token-file roadstead-data/admin-token"));
+    world.pull(&gateway, TAG).await;
+    [gateway].into_iter().chain(others).for_each(|process| drop(process.stop()));
+    let refused = start("roadstead serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0").ended().logged;
+    assert!(refused.contains("belongs to a cluster of several nodes"), "{refused}");
 }

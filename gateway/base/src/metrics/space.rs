@@ -1,4 +1,6 @@
-//! The metrics of the space in the object store: its use, evictions and cleanups.
+//! The metrics of the space in the object store: its use, its owner, backups, evictions and cleanups.
+
+use std::time::Duration;
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Meter};
@@ -11,6 +13,9 @@ pub struct SpaceMetrics {
     store_bytes: Gauge<u64>,
     store_objects: Gauge<u64>,
     store_limit: Gauge<u64>,
+    other_owner: Gauge<u64>,
+    backup_age: Gauge<u64>,
+    backup_interval: Gauge<u64>,
     evicted_until: Gauge<u64>,
     evicted_objects: Counter<u64>,
     evicted_bytes: Counter<u64>,
@@ -33,6 +38,15 @@ impl SpaceMetrics {
                 "roadstead_store_limit_bytes",
                 "What the object store may take. Above 95 % of it, no more layers are stored",
             ),
+            other_owner: gauge(
+                "roadstead_store_other_owner",
+                "1 if the object store belongs to another cluster or region, so that nothing is stored",
+            ),
+            backup_age: gauge(
+                "roadstead_backup_age_seconds",
+                "Age of the newest backup of the metadata in the object store; without one, the time since the start",
+            ),
+            backup_interval: gauge("roadstead_backup_interval_seconds", "The configured time between two backups"),
             evicted_until: gauge(
                 "roadstead_evicted_until_timestamp_seconds",
                 "No image that was used after this time was evicted; in seconds since 1970",
@@ -66,6 +80,15 @@ impl SpaceMetrics {
             self.store_limit.record(limit, &[]);
         }
         self.evicted_until.record(usage.evicted_until.map_or(0, |until| until.0 / 1000), &[]);
+    }
+
+    pub fn has_other_owner(&self, has_other_owner: bool) {
+        self.other_owner.record(has_other_owner.into(), &[]);
+    }
+
+    pub fn backup_age(&self, age: Duration, interval: Duration) {
+        self.backup_age.record(age.as_secs(), &[]);
+        self.backup_interval.record(interval.as_secs(), &[]);
     }
 
     /// Counts objects that were evicted.

@@ -35,6 +35,10 @@ impl Purpose {
     }
 }
 
+fn object_purpose(name: &str) -> Vec<u8> {
+    format!("roadstead object v1 {name}").into_bytes()
+}
+
 /// The first 8 bytes of the key's SHA-256. It does not reveal the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId(pub [u8; 8]);
@@ -146,27 +150,50 @@ impl Keyring {
 
     /// Encrypts a secret.
     pub fn seal(&self, purpose: Purpose, secret: &Secret) -> Result<SealedSecret, SealError> {
-        let mut nonce = [0; NONCE_LEN];
-        getrandom::fill(&mut nonce).map_err(|_| SealError::Random)?;
-        let mut ciphertext = secret.expose().as_bytes().to_vec();
-        let aad = Aad::from(purpose.bytes());
-        self.current
-            .cipher
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut ciphertext)
-            .map_err(|_| SealError::Damaged)?;
-        Ok(SealedSecret { key_id: self.current.id.0, nonce, ciphertext })
+        self.seal_bytes(purpose.bytes(), secret.expose().as_bytes().to_vec())
     }
 
     /// Decrypts a secret.
     pub fn open(&self, purpose: Purpose, sealed: &SealedSecret) -> Result<Secret, SealError> {
+        let plain = self.open_bytes(purpose.bytes(), sealed.clone())?;
+        Ok(Secret::new(std::str::from_utf8(&plain).map_err(|_| SealError::Damaged)?))
+    }
+
+    /// Encrypts the content of an object: the id of the key, the nonce, and the ciphertext. It cannot be decrypted under another name.
+    pub fn seal_object(&self, name: &str, content: Vec<u8>) -> Result<Vec<u8>, SealError> {
+        let SealedSecret { key_id, nonce, ciphertext } = self.seal_bytes(&object_purpose(name), content)?;
+        Ok([&key_id[..], &nonce, &ciphertext].concat())
+    }
+
+    /// Decrypts the result of [`Keyring::seal_object`].
+    pub fn open_object(&self, name: &str, object: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        let (key_id, rest) = object.split_first_chunk().ok_or(SealError::Damaged)?;
+        let (nonce, ciphertext) = rest.split_first_chunk().ok_or(SealError::Damaged)?;
+        self.open_bytes(
+            &object_purpose(name),
+            SealedSecret { key_id: *key_id, nonce: *nonce, ciphertext: ciphertext.to_vec() },
+        )
+    }
+
+    fn seal_bytes(&self, purpose: &[u8], mut ciphertext: Vec<u8>) -> Result<SealedSecret, SealError> {
+        let mut nonce = [0; NONCE_LEN];
+        getrandom::fill(&mut nonce).map_err(|_| SealError::Random)?;
+        self.current
+            .cipher
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(purpose), &mut ciphertext)
+            .map_err(|_| SealError::Damaged)?;
+        Ok(SealedSecret { key_id: self.current.id.0, nonce, ciphertext })
+    }
+
+    fn open_bytes(&self, purpose: &[u8], sealed: SealedSecret) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let mut keys = std::iter::once(&self.current).chain(&self.previous);
         let key = keys.find(|key| key.id.0 == sealed.key_id).ok_or(SealError::OtherKey)?;
-        let mut bytes = Zeroizing::new(sealed.ciphertext.clone());
+        let mut bytes = Zeroizing::new(sealed.ciphertext);
         let nonce = Nonce::assume_unique_for_key(sealed.nonce);
-        let aad = Aad::from(purpose.bytes());
-        let plain = key.cipher.open_in_place(nonce, aad, &mut bytes).map_err(|_| SealError::Damaged)?;
-        let text = std::str::from_utf8(plain).map_err(|_| SealError::Damaged)?;
-        Ok(Secret::new(text))
+        let length =
+            key.cipher.open_in_place(nonce, Aad::from(purpose), &mut bytes).map_err(|_| SealError::Damaged)?.len();
+        bytes.truncate(length);
+        Ok(bytes)
     }
 
     /// Encrypts a user name and password into the form that the metadata stores.

@@ -94,12 +94,21 @@ pub fn no_access(upstream: &str) -> Step {
 }
 
 pub fn chosen_is_not_cached() -> Step {
-    Step::new("That digest is not in the cache. If no upstream has it, the pull is refused, unless a cooldown finds an older one.")
+    Step::new(
+        "That digest is not in the cache. If no upstream has it, the pull is refused, unless a cooldown finds an older one.",
+    )
 }
 
 pub fn not_stored(cause: impl Display) -> Step {
     let text = "The gateway cannot store the download: its disk or its object store is full, or fails.";
     Step::failure(Cause::Storage, text).with_detail(cause)
+}
+
+pub fn other_owner() -> Step {
+    Step::failure(
+        Cause::Storage,
+        "Nothing is stored: the object store belongs to another cluster. `roadstead doctor` shows what to do.",
+    )
 }
 
 pub fn store_fails() -> Step {

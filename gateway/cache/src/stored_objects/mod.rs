@@ -54,6 +54,8 @@ pub struct StoredObjects {
     limit: AtomicU64,
     /// Whether the store has refused the last object of this gateway.
     is_failing: AtomicBool,
+    /// Whether the store belongs to another cluster or region.
+    has_other_owner: AtomicBool,
     /// Groups with so many cache entries that no more of their manifests are recorded.
     full_groups: Mutex<HashSet<GroupId>>,
     /// Notified after each check of the space in use.
@@ -141,6 +143,16 @@ impl StoredObjects {
         self.is_failing.load(Ordering::Relaxed)
     }
 
+    /// Whether the store belongs to another cluster or region. Nothing is stored or deleted there.
+    pub fn has_other_owner(&self) -> bool {
+        self.has_other_owner.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether that is a change.
+    pub(crate) fn set_other_owner(&self, has_other_owner: bool) -> bool {
+        self.has_other_owner.swap(has_other_owner, Ordering::Relaxed) != has_other_owner
+    }
+
     pub fn new(metadata: Arc<MetadataCache>) -> Self {
         Self {
             metadata,
@@ -150,6 +162,7 @@ impl StoredObjects {
             reserved: Mutex::default(),
             limit: AtomicU64::new(u64::MAX),
             is_failing: AtomicBool::new(false),
+            has_other_owner: AtomicBool::new(false),
             full_groups: Mutex::default(),
             checked: Notify::new(),
             check_due: Notify::new(),

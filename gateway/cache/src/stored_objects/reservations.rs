@@ -60,7 +60,7 @@ impl StoredObjects {
 
     /// Whether not even a manifest may be stored: the store belongs to another cluster, or other files take its whole volume.
     pub fn is_closed(&self) -> bool {
-        self.limit.load(Ordering::Relaxed) == 0
+        self.has_other_owner() || self.limit.load(Ordering::Relaxed) == 0
     }
 
     /// Sets the groups with far more cache entries than their quota.

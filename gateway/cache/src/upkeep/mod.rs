@@ -1,5 +1,6 @@
 //! Background work that no request waits for.
 
+pub mod backups;
 pub mod cleanup;
 pub mod credential_alerts;
 pub mod daily_sweep;

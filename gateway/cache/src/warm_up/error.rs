@@ -41,6 +41,8 @@ pub enum WarmUpError {
     Signatures(FetchError),
     #[error("{0} cannot be stored: the object store is full, is too small for it, or does not answer")]
     NotStored(Digest),
+    #[error("{}", roadstead_api::OTHER_OWNER)]
+    OtherOwner,
     #[error("deleted again to make room: the images take more than the storage budget")]
     Deleted,
 }

@@ -335,6 +335,9 @@ impl WarmUp {
         is_replacement: bool,
         received: impl Fn(u64) + Sync,
     ) -> Result<(), WarmUpError> {
+        if self.objects.has_other_owner() {
+            return Err(WarmUpError::OtherOwner);
+        }
         for _ in 0..ATTEMPTS {
             let _ = tokio::time::timeout(QUIET_WAIT, self.blobs.quiet()).await;
             let stored = self.metadata.look_up(permit.registry(), permit.repository(), digest).await;

@@ -214,7 +214,7 @@ impl ManagementWorld {
             "IM2" => Case::new(About::Group, format!("{}?image=a", filled(&registry.to_string())), None),
             "IM3" => of(upstream, Some(json!({ "image": "a" }))),
             "WU2" | "WU4" => of(registry, None),
-            "ST3" => admins(plain, None),
+            "ST3" | "ST5" => admins(plain, None),
             "K2" | "S2" | "ST2" | "T5" => admins(plain, Some(json!({}))),
             "T2" => admins(plain, Some(token(number, group))),
             "T3" | "T6" => admins(filled(&self.made("/api/v1/tokens", token(number, group)).await.to_string()), None),

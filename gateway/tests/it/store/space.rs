@@ -283,9 +283,7 @@ async fn an_image_that_is_pulled_again_keeps_the_layer_that_it_shares() {
 #[tokio::test]
 async fn nothing_is_stored_in_the_bucket_of_another_cluster() {
     let bucket = FaultyStore::in_memory_bucket();
-    let config = roadstead_storage::config::Config::local("unused");
-    let store = bucket.stack(&config, &Telemetry::new().unwrap().meter()).await;
-    store.claim("another cluster").await.unwrap();
+    bucket.cluster_objects().set_owner("another cluster").await.unwrap();
     let mut world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
     for seed in 62..72 {
         let image = Image::builder(seed).layers(&[300_000]).build();

@@ -80,6 +80,7 @@ pub(crate) struct World {
     store: Option<Arc<dyn BlobStore>>,
     /// Separate from the store, and without faults.
     pub(crate) segments: Option<Segments>,
+    cluster_objects: Option<roadstead_storage::object::ClusterObjects>,
     min_free_bytes: u64,
     pub(crate) storage: SpaceSettings,
     /// Takes effect at the next start.
@@ -161,6 +162,7 @@ impl World {
             as_hub: false,
             store: None,
             segments: None,
+            cluster_objects: None,
             min_free_bytes: 0,
             storage: SpaceSettings::default(),
             // A busy machine looks like a slow upstream, and most tests count requests.
@@ -297,6 +299,10 @@ impl World {
         storage.min_free_bytes = self.min_free_bytes;
         let opened = roadstead_storage::open(&storage, &checksum_keys(), &telemetry.meter()).await.unwrap();
         self.segments = Some(opened.segments);
+        self.cluster_objects = Some(match &self.store_kind {
+            StoreKind::Bucket(bucket) | StoreKind::BucketAndDisk(bucket) => bucket.cluster_objects(),
+            _ => opened.cluster_objects,
+        });
         let directory = async || opened.store;
         self.store = Some(match &self.store_kind {
             StoreKind::Directory => directory().await,
@@ -346,9 +352,10 @@ impl World {
     ) -> OtherGateway {
         let telemetry = Telemetry::new().unwrap();
         let storage = roadstead_storage::config::Config::local(self.folder.path().join(region));
-        let store = roadstead_storage::open(&storage, &checksum_keys(), &telemetry.meter()).await.unwrap().store;
+        let opened = roadstead_storage::open(&storage, &checksum_keys(), &telemetry.meter()).await.unwrap();
         let (mut config, mut components) = self.parts(region, telemetry);
-        let here = reading(std::mem::replace(&mut components.store, store));
+        components.cluster_objects = opened.cluster_objects;
+        let here = reading(std::mem::replace(&mut components.store, opened.store));
         components.regions = HashMap::from([(std::mem::replace(&mut config.region, region.parse().unwrap()), here)]);
         OtherGateway::start(region, config, components).await
     }
@@ -369,6 +376,7 @@ impl World {
             leases: Arc::clone(&self.meta) as Arc<_>,
             store,
             segments,
+            cluster_objects: self.cluster_objects.clone().unwrap(),
             regions: HashMap::new(),
             exchange: Arc::new(RightTime(exchange, Arc::clone(&self.clock))),
             identities: Arc::new(ReqwestExchange::new(&Transport::default().to_any_address()).unwrap()),
@@ -402,6 +410,7 @@ impl World {
         self.client = client();
         self.store = None;
         self.segments = None;
+        self.cluster_objects = None;
         let running = self.running.take().unwrap();
         running.stop.cancel();
         tokio::time::timeout(TIMEOUT, running.served).await.expect("the gateway drains").unwrap();

@@ -177,6 +177,10 @@ pub const SCRUB: Endpoint<(), (), Lines<Scrub>> =
         .json_lines();
 pub const SHOW_UNUSED: Endpoint<(), UnusedQuery, Unused> =
     Endpoint::get("ST4", "/api/v1/storage/unused", "Show what a cleanup policy would delete").may_be_missing();
+pub const TAKE_OVER_STORAGE: Endpoint<(), (), ()> =
+    Endpoint::put("ST5", "/api/v1/storage/owner", "Take over an object store that belongs to another cluster")
+        .role(Role::Admin)
+        .success(StatusCode::NO_CONTENT);
 pub const LIST_IMAGES: Endpoint<(), ImageQuery, Images> =
     Endpoint::get("IM1", "/api/v1/images", "List the cached images with their sizes and pulls")
         .may_be_missing()

@@ -3,6 +3,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
+/// What an operator is told about an object store that belongs to another cluster.
+pub const OTHER_OWNER: &str = "the object store belongs to another cluster, so nothing is cached: if that cluster has lost its metadata, restore \
+    its backup (`roadstead serve --restore`, `roadstead cluster restore`); if it is gone for good, run `roadstead cache take-over`; if it still \
+    runs, use another bucket or prefix";
+
 /// The cluster, as the gateway that answers sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
@@ -37,6 +42,19 @@ pub struct Region {
     pub is_full: bool,
     /// Whether writes to the store fail; false for other regions.
     pub is_failing: bool,
+    /// Whether the store belongs to another cluster or region, so that nothing is stored; false for other regions.
+    pub has_other_owner: bool,
+    /// The backups of the metadata in the store; null if they are turned off, and for other regions.
+    pub backups: Option<Backups>,
+}
+
+/// The backups of the metadata in the object store of a region.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Backups {
+    /// When the newest one began; null without one.
+    pub newest_at: Option<Time>,
+    /// Whether two in a row are missing.
+    pub is_overdue: bool,
 }
 
 /// A connected gateway.

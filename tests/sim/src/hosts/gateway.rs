@@ -102,7 +102,7 @@ pub(crate) async fn components(
             return None;
         }
     };
-    let segments = objects.segments();
+    let (segments, cluster_objects) = (objects.segments(), objects.cluster_objects());
     let store = roadstead_storage::open::stack(objects, &storage, &telemetry.meter()).await;
     Some(Components {
         nodes: None,
@@ -110,6 +110,7 @@ pub(crate) async fn components(
         leases: meta,
         store,
         segments,
+        cluster_objects,
         regions: HashMap::new(),
         identities: Arc::clone(&exchange),
         exchange,

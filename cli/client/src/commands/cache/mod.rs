@@ -55,6 +55,8 @@ pub enum Command {
     },
     /// Verify all stored objects, and fetch missing and damaged ones again
     Scrub,
+    /// Take over an object store that belongs to another cluster, and let its images and backups be deleted
+    TakeOver,
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
     Warm(warm::Flags),
     /// Explain where an image would come from, whether it is fresh, and who may pull it
@@ -77,6 +79,12 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Unused { days, group } => maintenance::unused(api, days, group.as_deref()).await?,
         Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
+        Command::TakeOver => {
+            api.call("take over the object store", v1::TAKE_OVER_STORAGE).await?;
+            let text = "The object store belongs to this cluster. Images of a former owner are deleted within two days, and its backups as new \
+                        ones are written.\n";
+            CommandOutput::new(text.to_owned(), serde_json::json!({}))
+        }
         Command::List(flags) => entries::list(api, flags).await?,
         Command::Delete { images } => return entries::delete(api, without_pull_command(&images), say).await,
         Command::Du { by, group } => {

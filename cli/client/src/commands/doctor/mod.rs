@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use roadstead_api::{Expiry, FullRegistry, FullUpstream, v1};
+use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Role, v1};
 use roadstead_cli_common::api::{Api, Readiness, Received};
 use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::exit::sentence;
@@ -22,14 +22,14 @@ use serde_json::json;
 use crate::error::ClientError;
 use crate::find::{Named as _, registry};
 use crate::names::{self, Names};
-use crate::output::{CommandOutput, cell};
+use crate::output::{CommandOutput, cell, time};
 use crate::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, Runtime, containerd};
 use crate::upstream_failure;
 
 pub(crate) const LONG_ABOUT: &str = "\
 Check a server, and whether this machine pulls through it.
 
-Checks that the server responds, that the token is valid, that no certificate or token expires soon, and that the registry has
+Checks that the server responds, that the token is valid, that the metadata has a recent backup, that nothing expires soon, and that the registry has
 upstreams, none of which fails at any gateway.
 Then checks the configuration of each installed client (docker, podman, containerd), and prints the missing settings.
 Changes nothing. With --pull, pulls an image and verifies that the server has served it: by its name at Docker Hub if the client's
@@ -171,6 +171,9 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
         Ok(caller) => {
             let says = format!("`{}` has the role {}", cell(&caller.name), caller.role);
             checks.push(Check::new("token", true, says));
+            if caller.role == Role::Admin {
+                checks.push(backups(api).await);
+            }
         }
         Err(error) => {
             checks.push(Check::failed("token", &error));
@@ -196,6 +199,29 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
         Err(error) => {
             checks.push(Check::failed("registry", &error));
             (checks, None, names)
+        }
+    }
+}
+
+/// Reports the newest backup in the region of the gateway that answers.
+async fn backups(api: &Api) -> Check {
+    let region = match api.call("check the backups", v1::SHOW_CLUSTER).await {
+        Ok(cluster) => cluster.into_value().regions.into_iter().next().unwrap_or_default(),
+        Err(error) => return Check::failed("backup", &error),
+    };
+    let Some(Backups { newest_at, is_overdue }) = region.backups else {
+        return Check::new("backup", None, "backups are turned off: `backup_interval` is 0s");
+    };
+    let newest = newest_at.as_ref().map(|at| format!("the newest backup of the metadata is of {}", time(at)));
+    match (newest, is_overdue) {
+        _ if region.has_other_owner => Check::new("backup", false, "none is written to the store of another cluster"),
+        (Some(newest), false) => Check::new("backup", true, newest),
+        (None, false) => {
+            Check::new("backup", None, "there is none yet: the first one is written a minute after the start")
+        }
+        (newest, true) => {
+            let newest = newest.unwrap_or_else(|| "there is no backup of the metadata".to_owned());
+            Check::new("backup", false, format!("{newest}; the logs of the gateways say why no new one is written"))
         }
     }
 }

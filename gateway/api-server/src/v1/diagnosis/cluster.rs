@@ -1,7 +1,7 @@
 //! The regions, gateways and nodes of the cluster (CL1).
 
 use futures::future::join_all;
-use roadstead_api::{Cluster, ClusterGateway, ClusterNode, Region, v1};
+use roadstead_api::{Backups, Cluster, ClusterGateway, ClusterNode, Region, v1};
 use roadstead_base::metadata::{NodeProbe, NodeProbes};
 use roadstead_cache::upkeep::store_space::Marks;
 use roadstead_proto::cache::object::StorageQuery;
@@ -50,6 +50,7 @@ async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
     let usage = call.common.meta.storage(&query, Consistency::Local).await.ok().map(|view| view.usage);
     let store = (query.region == call.common.region).then_some(&call.services.objects);
     let limit = store.and_then(|store| store.limit());
+    let backups = &call.services.backups;
     Region {
         name: query.region.to_string(),
         used_bytes: usage.map(|usage| usage.bytes()),
@@ -58,6 +59,10 @@ async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
         evicted_until: usage.and_then(|usage| usage.evicted_until).map(Into::into),
         is_full: store.is_some_and(|store| store.is_full()),
         is_failing: store.is_some_and(|store| store.is_failing()),
+        has_other_owner: store.is_some_and(|store| store.has_other_owner()),
+        backups: store
+            .and(backups.interval())
+            .map(|_| Backups { newest_at: backups.newest().map(Into::into), is_overdue: backups.is_overdue() }),
     }
 }
 

@@ -1,14 +1,15 @@
-//! Work on the object store that an admin starts: a garbage collection (ST2) and a scrub (ST3).
+//! Work on the object store that an admin starts: a garbage collection (ST2), a scrub (ST3), and a change of its owner (ST5).
 
 use std::time::Duration;
 
 use roadstead_api::{DamagedObject, Garbage, GarbageFields, Scrub, v1};
-use roadstead_cache::upkeep::store_space::{ListedObjects, ScrubError};
+use roadstead_cache::upkeep::store_space::{ListedObjects, OwnerError, ScrubError};
 use roadstead_proto::cache::object::StorageQuery;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
 
+use crate::audited_changes::taken_over;
 use crate::call::MaintenanceCall;
 use crate::error::ApiError;
 use crate::progress::{self, Progress};
@@ -23,7 +24,21 @@ const SCRUB_RATE: u64 = 200_000_000;
 const DELETION_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::COLLECT_GARBAGE, collect_garbage), Route::new(v1::SCRUB, scrub)]
+    vec![
+        Route::with(v1::COLLECT_GARBAGE, collect_garbage),
+        Route::new(v1::SCRUB, scrub),
+        Route::new(v1::TAKE_OVER_STORAGE, take_over),
+    ]
+}
+
+async fn take_over(call: MaintenanceCall) -> Result<Reply, ApiError> {
+    call.authorise_admin()?;
+    match call.services.scrubber.owner.take_over().await {
+        Ok(()) => call.record(taken_over(&call.common.region), "ok".to_owned()).await,
+        Err(OwnerError::Metadata(error)) => return Err(error.into()),
+        Err(_) => return Err(ApiError::Store),
+    }
+    Ok(Reply::empty())
 }
 
 async fn collect_garbage(call: MaintenanceCall, fields: GarbageFields) -> Result<Reply, ApiError> {

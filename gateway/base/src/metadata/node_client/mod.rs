@@ -18,6 +18,7 @@ mod hedged_reads;
 mod leader;
 mod members;
 mod probe;
+mod snapshot;
 mod watch;
 
 use std::sync::Arc;
@@ -37,7 +38,7 @@ use roadstead_proto::metadata::fleet::{Fleet, Registration, Report};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
 use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, Watch};
+use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
 use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::TraceContext;
@@ -177,6 +178,10 @@ impl MetaStore for GrpcMeta {
 
     async fn watch(&self, after: Revision) -> Result<Watch, MetaError> {
         watch::open(&self.members, &self.highest_revision, after).await
+    }
+
+    async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
+        snapshot::open(&self.members).await
     }
 }
 

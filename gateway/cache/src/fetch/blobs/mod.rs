@@ -108,7 +108,9 @@ impl Blobs {
             return Ok(source);
         }
         trace::step(steps::not_cached);
-        if self.objects.is_failing() {
+        if self.objects.has_other_owner() {
+            trace::step(steps::other_owner);
+        } else if self.objects.is_failing() {
             trace::step(steps::store_fails);
         }
         ask_in_order(NamedBy::Digest, &candidates.in_order(), |_, view| async move {

@@ -103,7 +103,7 @@ impl Leader {
         if reservation.is_none() && download.priority().is_prefetch() {
             return State::failed(download, DownloadError::Spool(SpoolError::Unread));
         }
-        if reservation.is_none() {
+        if reservation.is_none() && !self.objects.has_other_owner() {
             trace::step(|| steps::not_stored("the store or the group has reached its limit"));
         }
         let mut destination = Destination { key: coordination.object(download), reservation };

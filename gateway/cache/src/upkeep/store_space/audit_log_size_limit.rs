@@ -9,8 +9,8 @@ use roadstead_storage::free_space::{Volume, volume_of};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
+use super::SpaceManager;
 use super::eviction_thresholds::{VOLUME_IN_USE, percent};
-use super::{SpaceManager, bucket_owner};
 
 /// Share of the audit log in percent: what images leave free, because no layers are stored above 95 %.
 const AUDIT_PART: u64 = 5;
@@ -37,7 +37,7 @@ impl SpaceManager {
             let members = self.session.region_members();
             self.audit.space.set_limit(self.audit_limit(), members.len());
             if self.session.has_oldest_session(&members)
-                && bucket_owner::check(&*self.meta, &*self.store, self.session.region()).await.is_ok()
+                && self.scrubber.owner.check().await.is_ok()
                 && let Err(error) = self.audit.apply(&mut days).await
             {
                 debug!(%error, "the size of the audit log could not be checked");

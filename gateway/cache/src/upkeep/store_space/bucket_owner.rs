@@ -1,10 +1,16 @@
 //! Whether the object store belongs to this cluster and region. Others would delete its objects, and it theirs.
 
+use std::sync::Arc;
+
+use roadstead_api::OTHER_OWNER;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_storage::blob::{BlobStore, OWNER};
 use roadstead_storage::error::StorageError;
+use roadstead_storage::object::ClusterObjects;
+use tracing::{error, info};
+
+use crate::stored_objects::StoredObjects;
 
 /// Why nothing may be stored or deleted.
 #[derive(Debug, thiserror::Error)]
@@ -15,23 +21,56 @@ pub enum OwnerError {
     Store(#[from] StorageError),
     #[error("the cluster has no group yet")]
     NotFounded,
-    #[error(
-        "the object store belongs to {owner}, and this is {this}: nothing is stored or deleted there; give each its own bucket or prefix, or delete the \
-         object `{OWNER}` if the other one no longer exists"
-    )]
+    #[error("{OTHER_OWNER} (it belongs to {owner}, and this is {this})")]
     Other { owner: String, this: String },
 }
 
-/// Notes that the store belongs to this cluster and region, unless it belongs to another one.
-///
-/// # Errors
-/// If it does, or if that is unknown.
-pub(super) async fn check(meta: &dyn MetaStore, store: &dyn BlobStore, region: &RegionId) -> Result<(), OwnerError> {
-    let configuration = meta.configuration(Consistency::Local).await?;
-    // The first group is created with the cluster, and is never deleted.
-    let founded = configuration.groups.iter().map(|group| group.created_at.0).min();
-    let founded = founded.ok_or(OwnerError::NotFounded)?;
-    let this = format!("cluster {founded}, region {region}");
-    let owner = store.claim(&this).await?;
-    if owner == this { Ok(()) } else { Err(OwnerError::Other { owner, this }) }
+/// Reads and writes the note of the owner. The result is [`StoredObjects::has_other_owner`].
+#[derive(Clone)]
+pub struct BucketOwner {
+    pub meta: Arc<dyn MetaStore>,
+    pub store: ClusterObjects,
+    pub objects: Arc<StoredObjects>,
+    pub region: RegionId,
+}
+
+impl BucketOwner {
+    /// Notes that the store belongs to this cluster and region, unless it belongs to another one.
+    ///
+    /// # Errors
+    /// If it does, or if that is unknown.
+    pub async fn check(&self) -> Result<(), OwnerError> {
+        let this = self.name().await?;
+        match self.store.owner().await? {
+            Some(owner) if owner != this => {
+                let error = OwnerError::Other { owner, this };
+                if self.objects.set_other_owner(true) {
+                    error!("{error}");
+                }
+                return Err(error);
+            }
+            Some(_) => {}
+            None => self.store.set_owner(&this).await?,
+        }
+        if self.objects.set_other_owner(false) {
+            info!("the object store belongs to this cluster now");
+        }
+        Ok(())
+    }
+
+    /// Makes this cluster and region the owner. The objects and backups of the former one are deleted in time.
+    ///
+    /// # Errors
+    /// If the metadata or the store is unavailable.
+    pub async fn take_over(&self) -> Result<(), OwnerError> {
+        self.store.set_owner(&self.name().await?).await?;
+        self.check().await
+    }
+
+    async fn name(&self) -> Result<String, OwnerError> {
+        let configuration = self.meta.configuration(Consistency::Local).await?;
+        // The first group is created with the cluster, is never deleted, and is the same after a restore.
+        let founded = configuration.groups.iter().map(|group| group.created_at.0).min();
+        Ok(format!("cluster {}, region {}", founded.ok_or(OwnerError::NotFounded)?, self.region))
+    }
 }

@@ -37,11 +37,11 @@ use roadstead_storage::blob::BlobStore;
 use roadstead_storage::free_space::volume_of;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 
 use crate::cluster::leases::Session;
 use crate::stored_objects::StoredObjects;
-pub use bucket_owner::OwnerError;
+pub use bucket_owner::{BucketOwner, OwnerError};
 pub use eviction_thresholds::Marks;
 pub use scrub_and_gc::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
 
@@ -59,6 +59,7 @@ const PROTECTED_CHECK_EVERY: Duration = Duration::from_secs(24 * 3600);
 const PROTECTED_CHECK_WHEN_FULL: Duration = Duration::from_secs(600);
 /// How often a gateway checks whether the store belongs to this cluster and region.
 const OWNER_CHECK_EVERY: Duration = Duration::from_secs(600);
+/// The same while that is unknown, or while it belongs to another one: any gateway may take it over.
 const OWNER_CHECK_AGAIN: Duration = Duration::from_secs(10);
 /// Time for each repair in the background, on average. A lost store is not filled again at the expense of its upstreams.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
@@ -108,8 +109,6 @@ struct KeeperProgress {
     /// When protected images were last to be examined again. The patterns may have changed before this process began.
     protected_forgotten_at: Option<Instant>,
     next_owner_check: Option<Instant>,
-    /// Whether the store belongs to another cluster or region.
-    has_other_owner: bool,
     is_full: bool,
     /// The gateways of the region at the last check.
     sessions: BTreeSet<SessionId>,
@@ -205,7 +204,8 @@ impl SpaceManager {
         let limit = marks.map(|marks| marks.limit);
         self.metrics.store_usage(usage, limit);
         let is_owner = self.owns_store(progress).await;
-        self.objects.set_limit(if is_owner { limit } else { Some(0) }, usage.bytes());
+        self.metrics.has_other_owner(!is_owner);
+        self.objects.set_limit(limit, usage.bytes());
         let is_full = is_owner && self.objects.is_full();
         if is_full && !progress.is_full {
             let used = usage.bytes();
@@ -253,21 +253,14 @@ impl SpaceManager {
     /// Whether objects may be stored and deleted.
     async fn owns_store(&self, progress: &mut KeeperProgress) -> bool {
         if progress.next_owner_check.is_none_or(|at| Instant::now() >= at) {
-            progress.next_owner_check = Some(Instant::now() + OWNER_CHECK_EVERY);
-            match bucket_owner::check(&*self.meta, &*self.store, self.session.region()).await {
-                Ok(()) => progress.has_other_owner = false,
-                Err(error @ OwnerError::Other { .. }) => {
-                    error!("{error}");
-                    progress.has_other_owner = true;
-                }
-                // An outage says nothing about the owner.
-                Err(error) => {
-                    debug!(%error, "the owner of the object store could not be checked");
-                    progress.next_owner_check = Some(Instant::now() + OWNER_CHECK_AGAIN);
-                }
-            }
+            // An outage says nothing about the owner.
+            let checked = self.scrubber.owner.check().await;
+            let checked =
+                checked.inspect_err(|error| debug!(%error, "the object store is not known to be this cluster's"));
+            progress.next_owner_check =
+                Some(Instant::now() + checked.map_or(OWNER_CHECK_AGAIN, |()| OWNER_CHECK_EVERY));
         }
-        !progress.has_other_owner
+        !self.objects.has_other_owner()
     }
 
     /// Closes objects that were retired since the last check. Returns the space in use.

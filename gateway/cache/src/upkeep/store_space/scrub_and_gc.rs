@@ -24,7 +24,7 @@ use roadstead_storage::error::StorageError;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::bucket_owner::{self, OwnerError};
+use super::bucket_owner::{BucketOwner, OwnerError};
 use crate::warm_up::WarmUp;
 
 /// Objects that are looked up together.
@@ -38,6 +38,7 @@ const VERIFY_FOR: Duration = Duration::from_secs(1);
 pub struct Scrubber {
     pub meta: Arc<dyn MetaStore>,
     pub store: Arc<dyn BlobStore>,
+    pub owner: BucketOwner,
     pub clock: Arc<ReferenceClock>,
     pub region: RegionId,
     /// Younger objects and uploads may belong to a download that is not recorded yet.
@@ -83,7 +84,7 @@ impl Scrubber {
         report: impl Fn(ListedObjects) + Send + Sync,
     ) -> Result<ListedObjects, ScrubError> {
         if delete {
-            bucket_owner::check(&*self.meta, &*self.store, &self.region).await?;
+            self.owner.check().await?;
         }
         // The times of the objects are those of the store's clock. A bucket that takes no writes can still be listed.
         // While the own clock is known to be wrong, no object counts as old.

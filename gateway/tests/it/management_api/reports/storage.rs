@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_base::telemetry::Telemetry;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Fault, Kind};
 use roadstead_proto::cache::entry::EntryRef;
@@ -194,9 +193,7 @@ async fn a_scrub_repairs_all_objects_of_a_store_that_is_nearly_full() {
 #[tokio::test]
 async fn nothing_is_deleted_from_the_bucket_of_another_cluster() {
     let bucket = FaultyStore::in_memory_bucket();
-    let config = roadstead_storage::config::Config::local("unused");
-    let other = bucket.stack(&config, &Telemetry::new().unwrap().meter()).await;
-    assert_eq!(other.claim("cluster 1").await.unwrap(), "cluster 1");
+    bucket.cluster_objects().set_owner("cluster 1").await.unwrap();
     let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
     let office = ManagementWorld::over(world).await;
     let collect = async |fields| {

@@ -39,7 +39,8 @@ pub fn summary(cluster: &Cluster) -> ClusterSummary {
         _ if !cluster.has_leader => "This gateway answers".to_owned(),
         _ => format!("{gateways} and {} answer", counted(nodes, "node")),
     };
-    let problems = [of_nodes(cluster), of_stores(cluster), of_clocks(cluster), of_versions(cluster)];
+    let problems =
+        [of_nodes(cluster), of_stores(cluster), of_backups(cluster), of_clocks(cluster), of_versions(cluster)];
     ClusterSummary { sentence, problems: problems.into_iter().flatten().collect() }
 }
 
@@ -92,6 +93,10 @@ fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
 fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
     let problems = cluster.regions.iter().filter_map(|region| {
         let (state, advice) = match (region.is_failing, region.is_full) {
+            _ if region.has_other_owner => (
+                "belongs to another cluster",
+                "Restore the backup of that cluster, or take the store over with “roadstead cache take-over” if it is gone for good.",
+            ),
             (true, _) => ("refuses writes", "The log of the gateway has the cause."),
             (_, true) => ("is full", "If that lasts, raise its limit or free space on its disk."),
             _ => return None,
@@ -100,6 +105,18 @@ fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
             format!("The store of the region “{}” {state}.", region.name),
             format!("Pulls work, but new layers are not cached. {advice}"),
         ))
+    });
+    problems.collect()
+}
+
+fn of_backups(cluster: &Cluster) -> Vec<ClusterProblem> {
+    let own = cluster.regions.iter().filter(|region| !region.has_other_owner);
+    let overdue = own.filter(|region| region.backups.as_ref().is_some_and(|backups| backups.is_overdue));
+    let problems = overdue.map(|region| {
+        ClusterProblem::warning(
+            format!("The backup of the metadata in the region “{}” is overdue.", region.name),
+            "A loss of the nodes would lose all changes since the last one. The logs of the gateways have the cause.",
+        )
     });
     problems.collect()
 }
@@ -166,8 +183,19 @@ mod tests {
     #[test]
     fn the_summary_counts_what_answers_and_names_the_worst_problem_first() {
         let full = Region { name: "eu".to_owned(), is_full: true, ..Region::default() };
+        let backups = Some(roadstead_api::Backups { newest_at: None, is_overdue: true });
+        let overdue = Region { name: "us".to_owned(), backups, ..Region::default() };
+        let foreign = Region { name: "eu".to_owned(), has_other_owner: true, ..overdue.clone() };
         for (cluster, sentence, facts) in [
-            (cluster(&["0.2.0"], &[]), "The server answers", &[][..]),
+            (
+                Cluster { regions: vec![overdue, foreign], ..cluster(&[], &[]) },
+                "The server answers",
+                &[
+                    "The store of the region “eu” belongs to another cluster.",
+                    "The backup of the metadata in the region “us” is overdue.",
+                ][..],
+            ),
+            (cluster(&["0.2.0"], &[]), "The server answers", &[]),
             (cluster(&["0.2.0"; 5], &[true; 4]), "5 gateways and 4 nodes answer", &[]),
             (
                 cluster(&["0.10.0", "0.9.1", "0.10.0"], &[true, true, false]),

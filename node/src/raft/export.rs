@@ -3,8 +3,6 @@
 use std::io;
 
 use futures::Stream;
-use roadstead_rpc::pb::admin::v1 as pb;
-use tonic::Status;
 
 use crate::blocking::blocking;
 use crate::raft::snapshot::Export;
@@ -12,7 +10,7 @@ use crate::store::state::View;
 
 /// The snapshot file of `view`, in pieces. Nothing is written to disk. A slow reader delays nothing else; it only keeps
 /// the database pages of this view in use.
-pub(super) fn pieces(view: View) -> impl Stream<Item = Result<pb::SnapshotPiece, Status>> + Send {
+pub(crate) fn pieces(view: View) -> impl Stream<Item = io::Result<Vec<u8>>> + Send {
     let export = move || Export::new(view);
     futures::stream::try_unfold(ExportState::Pending(export), |state| async move {
         let step = blocking(move || {
@@ -22,17 +20,11 @@ pub(super) fn pieces(view: View) -> impl Stream<Item = Result<pb::SnapshotPiece,
             };
             Ok(export.next_piece()?.map(|data| (data, export)))
         });
-        let step = step.await.map_err(read_error)?;
-        Ok(step.map(|(data, export)| (pb::SnapshotPiece { data }, ExportState::Started(export))))
+        Ok(step.await?.map(|(data, export)| (data, ExportState::Started(export))))
     })
 }
 
 enum ExportState<F> {
     Pending(F),
     Started(Box<Export>),
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
-fn read_error(error: io::Error) -> Status {
-    Status::data_loss(format!("failed to read the metadata: {error}"))
 }

@@ -1,0 +1,118 @@
+//! Downloads a backup of the metadata, for `serve --restore` and `cluster restore`.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_cache::upkeep::backups::{self, BackupError};
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::private_file;
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_storage::config::{Backend, Cloud};
+use roadstead_storage::error::StorageError;
+use roadstead_storage::object::{BackupName, ClusterObjects};
+use roadstead_storage::open::{OpenError, open_backups};
+
+use super::open_buckets::checksum_keys;
+use crate::settings::SECRET_KEY_VARIABLE;
+
+/// Selects a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    Newest,
+    Named(BackupName),
+}
+
+impl FromStr for Wanted {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "newest" { Ok(Self::Newest) } else { text.parse().map(Self::Named) }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error("a restore needs the secret key of the backup: write it to {}, or set {SECRET_KEY_VARIABLE}", .0.display())]
+    NoKey(PathBuf),
+    #[error("cannot read the secret key from {}", path.display())]
+    KeyFile { path: PathBuf, source: io::Error },
+    #[error("the secret key cannot be used")]
+    Key(#[from] SealError),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error("cannot list the backups in {store}")]
+    List { store: String, source: Box<StorageError> },
+    #[error("{0} has no backup: check the bucket and its prefix")]
+    NoBackup(String),
+    #[error("there is no backup {wanted}; these exist: {existing}")]
+    NotFound { wanted: BackupName, existing: String },
+    #[error("cannot read the backup {name}")]
+    Backup { name: BackupName, source: Box<BackupError> },
+    #[error("cannot write to the data directory")]
+    Directory(#[source] io::Error),
+    #[error(transparent)]
+    Node(#[from] roadstead_node::RestoreError),
+}
+
+/// A store with backups, and their key.
+#[derive(Debug)]
+pub(crate) struct Source {
+    /// For messages.
+    name: String,
+    store: ClusterObjects,
+    keyring: Keyring,
+}
+
+impl Source {
+    /// The bucket, or else `directory`. The key is that of the environment, or else that of `key_file`. Sends no request.
+    pub(crate) fn new(
+        bucket: Option<Cloud>,
+        directory: PathBuf,
+        key: Option<&Secret>,
+        key_file: PathBuf,
+    ) -> Result<Self, RestoreError> {
+        let key = match key {
+            Some(key) => key.clone(),
+            None => match private_file::read(&key_file) {
+                Ok(file) => file.ok_or(RestoreError::NoKey(key_file))?.content,
+                Err(source) => return Err(RestoreError::KeyFile { path: key_file, source }),
+            },
+        };
+        let keyring = Keyring::from_hex(key.expose())?;
+        let name = bucket.as_ref().map_or_else(|| directory.display().to_string(), Cloud::to_string);
+        let backend = bucket.map_or(Backend::Local { path: directory }, |bucket| Backend::Cloud(Box::new(bucket)));
+        Ok(Self { name, store: open_backups(&backend, &checksum_keys(&keyring))?, keyring })
+    }
+
+    /// Returns the snapshot of a backup, as a file without a name on the disk of `directory`.
+    pub(crate) async fn download(&self, wanted: Wanted, directory: &Path) -> Result<(File, BackupName), RestoreError> {
+        let mut all = self
+            .store
+            .backups()
+            .await
+            .map_err(|source| RestoreError::List { store: self.name.clone(), source: source.into() })?;
+        all.retain(|backup| backup.is_complete());
+        let existing = all.iter().map(|backup| backup.name.to_string()).collect::<Vec<_>>().join(", ");
+        let backup = match wanted {
+            _ if all.is_empty() => return Err(RestoreError::NoBackup(self.name.clone())),
+            Wanted::Newest => backups::usable(&all, SystemClock.now()).next().unwrap_or(&all[0]),
+            Wanted::Named(wanted) => {
+                let found = all.iter().find(|backup| backup.name == wanted);
+                found.ok_or_else(|| RestoreError::NotFound { wanted, existing: existing.clone() })?
+            }
+        };
+        progress(format_args!("backups in {}: {existing}", self.name));
+        let mut file = tempfile::tempfile_in(directory).map_err(RestoreError::Directory)?;
+        let name = backup.name;
+        for part in &backup.parts {
+            progress(format_args!("reading the backup {name}, part {} of {}", part.number + 1, backup.parts.len()));
+            let read = backups::read_part(&self.store, &self.keyring, *part, &mut file).await;
+            read.map_err(|source| RestoreError::Backup { name, source: source.into() })?;
+        }
+        Ok((file, name))
+    }
+}

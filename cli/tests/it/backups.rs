@@ -1,0 +1,165 @@
+//! Backups in the object store, restores from them, and new metadata on an old store.
+
+use std::process::Command;
+
+use roadstead_testkit::documentation::page;
+use roadstead_testkit::{POLL_INTERVAL, Process, Roadstead, TIMEOUT, command, files};
+
+use crate::cluster::world::Cluster;
+use crate::world::{REPOSITORY, TAG, World};
+
+const OFTEN: [&str; 2] = ["--backup-interval", "1s"];
+const ADMIN: &str = "rst_0123456789abcdef0123456789abcdef";
+
+/// Runs a command of the client. Returns whether it succeeded, and both streams.
+fn run(world: &World, server: &Roadstead, token: &str, args: &[&str]) -> (bool, String) {
+    let mut command = command(&world.path(""), args);
+    command.env("ROADSTEAD_URL", &server.url).env("ROADSTEAD_TOKEN", token);
+    ended(command)
+}
+
+fn ended(command: Command) -> (bool, String) {
+    let ended = Process::spawn(command).ended();
+    (ended.code == Some(0), ended.output())
+}
+
+async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let held = async {
+        while !holds() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, held).await.expect(what);
+}
+
+/// Pulls the image, creates a token, and waits for a backup with both. Returns the token.
+async fn fill(world: &World, server: &Roadstead, admin: &str) -> String {
+    world.pull(server, TAG).await;
+    world.until_recorded(server).await;
+    let (_, created) = run(world, server, admin, &["token", "create", "runner"]);
+    // One backup may have begun before.
+    for _ in 0..2 {
+        let before = server.logged_so_far().matches("wrote a backup").count();
+        until("a backup is written", || server.logged_so_far().matches("wrote a backup").count() > before).await;
+    }
+    created.split_whitespace().find(|word| word.starts_with("rst_")).unwrap().to_owned()
+}
+
+/// The data directory of a server that has lost `node/`. Returns a token of it.
+async fn with_lost_metadata(world: &World) -> String {
+    let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
+    let token = fill(world, &server, &world.admin_token()).await;
+    let (_, doctor) = run(world, &server, &world.admin_token(), &["doctor"]);
+    assert!(doctor.lines().any(|line| line.starts_with("ok  backup")), "{doctor}");
+    server.kill();
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+    token
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
+    let world = World::new().await;
+    let token = with_lost_metadata(&world).await;
+    for file in files(&world.data("blobs/backups")) {
+        assert!(!std::fs::read(&file).unwrap().starts_with(&[0x1f, 0x8b, 8]), "{file:?} is not encrypted");
+    }
+    world.upstream.stop().await;
+    std::fs::create_dir(world.path("roadstead-data")).unwrap();
+    std::fs::rename(world.data("blobs"), world.path("roadstead-data/blobs")).unwrap();
+    let documented = page("operators/backups").block_after("<!-- commands: serve -->").commands().remove(0);
+    let words = documented.split(' ').skip(1).chain(["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]);
+    let restore = || command(&world.path(""), &words.clone().collect::<Vec<_>>());
+
+    assert!(ended(restore()).1.contains("a restore needs the secret key"));
+    let mut with_other_key = restore();
+    with_other_key.env("ROADSTEAD_SECRET_KEY", "7".repeat(64));
+    assert!(ended(with_other_key).1.contains("another secret key"));
+    std::fs::rename(world.data("secret-key"), world.path("roadstead-data/secret-key")).unwrap();
+    // As an interrupted restore leaves it.
+    std::fs::create_dir(world.path("roadstead-data/node")).unwrap();
+    for name in ["snapshot.0.part", "log.redb"] {
+        world.write(&format!("roadstead-data/node/{name}"), "cut off");
+    }
+    let server = Roadstead::start(restore());
+    world.pull(&server, TAG).await;
+    assert!(run(&world, &server, &token, &["registry", "list"]).0);
+    server.stop();
+    assert!(Roadstead::start(restore()).stop().printed.contains("--restore has no effect"));
+    std::fs::remove_file(world.path("roadstead-data/secret-key")).unwrap();
+    assert!(ended(restore()).1.contains("its backups need it"), "a new key would hide the loss");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_backup_is_named_and_an_older_one_can_be_chosen() {
+    let world = World::new().await;
+    with_lost_metadata(&world).await;
+    let mut parts = files(&world.data("blobs/backups"));
+    parts.retain(|part| part.ends_with("0.last"));
+    parts.sort();
+    let [.., older, newest] = &parts[..] else { panic!("{parts:?}") };
+    std::fs::copy(older, newest).unwrap();
+    assert!(ended(world.serve(&["--restore"])).1.contains("is damaged: choose an older backup"));
+    let name = older.parent().unwrap().file_name().unwrap().to_str().unwrap();
+    assert!(ended(world.serve(&["--restore", "2001-01-01T000000Z"])).1.contains(name));
+    Roadstead::start(world.serve(&["--restore", name])).stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_metadata_on_an_old_store_is_named_everywhere_until_it_takes_the_store_over() {
+    const NAMED: &str = "belongs to another cluster";
+    let world = World::new().await;
+    with_lost_metadata(&world).await;
+    let backups = files(&world.data("blobs/backups"));
+    let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
+    let does = |args: &[&str]| run(&world, &server, &world.admin_token(), args);
+    let image = format!("{REPOSITORY}:{TAG}");
+    world.pull(&server, TAG).await;
+    for args in [&["doctor"][..], &["cache", "warm", &image]] {
+        let (has_succeeded, said) = does(args);
+        assert!(
+            !has_succeeded && said.contains(NAMED) && said.contains("--restore") && said.contains("take-over"),
+            "{said}"
+        );
+    }
+    until("`why` names the cause", || does(&["why", &image]).1.contains(NAMED)).await;
+    assert!(world.metrics(&server).await.contains("roadstead_store_other_owner 1"));
+    assert_eq!(files(&world.data("blobs/backups")), backups);
+
+    assert!(does(&["cache", "take-over"]).0);
+    assert!(does(&["cache", "warm", &image]).0);
+    assert!(!does(&["doctor"]).1.contains(NAMED));
+    assert!(server.stop().printed.contains(NAMED), "the start has said it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_has_lost_all_nodes_is_restored_by_the_file_of_a_gateway() {
+    let cluster = Cluster::new().await;
+    let world = &cluster.world;
+    let node = cluster.create();
+    let mut gateway = cluster.gateway("gw-a", &[&node]);
+    gateway.args(OFTEN).env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
+    let gateway = Roadstead::start(gateway);
+    let token = fill(world, &gateway, ADMIN).await;
+    let address = node.address.clone();
+    gateway.kill();
+    node.process.kill();
+    world.upstream.stop().await;
+    std::fs::remove_dir_all(world.path("node-1")).unwrap();
+
+    world.write("key", roadstead_testkit::cluster::SECRET_KEY);
+    world.write("gateway.toml", "[cluster]\nshared_directory = 'blobs'\nsecret_key_file = 'key'");
+    let documented =
+        page("operators/backups").block_after("<!-- commands: cluster -->").with("127.0.0.1:7000", &address);
+    let documented = documented.commands().remove(0);
+    let restore = || command(&world.path(""), &documented.split(' ').skip(1).collect::<Vec<_>>());
+    let (has_succeeded, said) = ended(restore());
+    assert!(has_succeeded, "{said}");
+    assert_eq!([ended(restore()).0, restore().arg("--if-empty").output().unwrap().status.success()], [false, true]);
+
+    let node = cluster.start_node_at(1, &address);
+    let gateway = Roadstead::start(cluster.gateway("gw-b", &[&node]));
+    world.pull(&gateway, TAG).await;
+    assert!(run(world, &gateway, &token, &["registry", "list"]).0);
+    gateway.stop();
+    node.process.stop();
+}

@@ -1,0 +1,298 @@
+//! Writes backups of the metadata to the object store of this region, and reads one for a restore.
+//!
+//! The gateway with the oldest session of each region writes them. All gateways list them, so the store is the only record of which
+//! backups exist. A backup is the snapshot file of the nodes, in parts. Each part is compressed, and encrypted under its own name.
+
+use std::io::{self, Read as _, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use flate2::Compression;
+use flate2::read::{GzDecoder, GzEncoder};
+use futures::TryStreamExt as _;
+use roadstead_base::metrics::SpaceMetrics;
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::day::Day;
+use roadstead_proto::metadata::{MetaError, SnapshotPieces};
+use roadstead_proto::offload::offload;
+use roadstead_proto::time::Timestamp;
+use roadstead_storage::error::StorageError;
+use roadstead_storage::object::{Backup, BackupName, BackupPart, ClusterObjects};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::store_space::{BucketOwner, OwnerError};
+use crate::cluster::leases::Session;
+
+/// Bytes of the snapshot in a part, before the compression.
+const PART_BYTES: usize = 8 << 20;
+/// How often at least the backups are listed. The first one is written that long after the start.
+const CHECK_EVERY: Duration = Duration::from_secs(60);
+/// Pause after a failed attempt, which may have read the whole metadata.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+/// The newest backups that are kept.
+const KEPT_NEWEST: usize = 6;
+/// The last backup of this many days is kept too: a mistake may be noticed late.
+const KEPT_DAYS: usize = 7;
+/// A backup that is further in the future was written by a wrong clock. It is not the newest one.
+const AHEAD_MAX: Duration = Duration::from_secs(3600);
+
+/// Why a backup could not be written or read.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Owner(#[from] OwnerError),
+    #[error(transparent)]
+    Metadata(#[from] MetaError),
+    #[error(transparent)]
+    Store(#[from] StorageError),
+    #[error("it is encrypted with another secret key: use the key that was in use at its time")]
+    OtherKey,
+    #[error("the object {0} is damaged: choose an older backup")]
+    Damaged(BackupPart),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// See the module documentation.
+pub struct Backups {
+    owner: BucketOwner,
+    session: Arc<Session>,
+    keyring: Arc<Keyring>,
+    clock: Arc<dyn Clock>,
+    metrics: SpaceMetrics,
+    /// `None`: no backups are written.
+    interval: Option<Duration>,
+    started_at: Instant,
+    /// The time of the newest backup at the last listing; zero without one.
+    newest: AtomicU64,
+}
+
+impl Backups {
+    pub fn new(
+        owner: BucketOwner,
+        session: Arc<Session>,
+        keyring: Arc<Keyring>,
+        clock: Arc<dyn Clock>,
+        metrics: SpaceMetrics,
+        interval: Option<Duration>,
+    ) -> Self {
+        Self {
+            owner,
+            session,
+            keyring,
+            clock,
+            metrics,
+            interval,
+            started_at: Instant::now(),
+            newest: AtomicU64::new(0),
+        }
+    }
+
+    pub fn interval(&self) -> Option<Duration> {
+        self.interval
+    }
+
+    /// When the newest complete backup of this cluster began.
+    pub fn newest(&self) -> Option<Timestamp> {
+        Some(Timestamp(self.newest.load(Ordering::Relaxed)))
+            .filter(|at| at.0 > 0 && !self.owner.objects.has_other_owner())
+    }
+
+    /// Whether two backups in a row are missing. The alert `RoadsteadBackupOld` has the same condition.
+    pub fn is_overdue(&self) -> bool {
+        self.interval.is_some_and(|interval| self.age() > interval.saturating_mul(2).saturating_add(RETRY_AFTER))
+    }
+
+    fn age(&self) -> Duration {
+        self.newest().map_or_else(|| self.started_at.elapsed(), |at| self.clock.now().since(at))
+    }
+
+    /// Works until `stop`.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let Some(interval) = self.interval else { return };
+        let pause = CHECK_EVERY.min(interval);
+        let work = async {
+            let mut next_attempt = Instant::now() + pause;
+            // The newest backup may be older than a restore or a new secret key, or be that of a former owner of the store.
+            let mut has_written = false;
+            loop {
+                has_written &= !self.owner.objects.has_other_owner();
+                // If the store is unavailable, the attempt reports that.
+                drop(self.list().await);
+                let is_due = !has_written || self.newest().is_none() || self.age() >= interval;
+                if is_due
+                    && Instant::now() >= next_attempt
+                    && self.session.has_oldest_session(&self.session.region_members())
+                {
+                    match self.renew().await {
+                        Ok(()) => has_written = true,
+                        Err(BackupError::Owner(OwnerError::Other { .. })) => {}
+                        Err(error) => {
+                            warn!(
+                                error = &error as &dyn std::error::Error,
+                                "the backup of the metadata failed; it is tried again"
+                            );
+                            next_attempt = Instant::now() + RETRY_AFTER.min(interval);
+                        }
+                    }
+                }
+                self.metrics.backup_age(self.age(), interval);
+                tokio::time::sleep(pause).await;
+            }
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    async fn list(&self) -> Result<Vec<Backup>, StorageError> {
+        let backups = self.owner.store.backups().await?;
+        let newest = usable(&backups, self.clock.now()).next();
+        self.newest.store(newest.map_or(0, |backup| backup.name.time().0), Ordering::Relaxed);
+        Ok(backups)
+    }
+
+    /// Writes a backup, and deletes those that are no longer needed.
+    async fn renew(&self) -> Result<(), BackupError> {
+        self.owner.check().await?;
+        // Before the new one too, so that failed attempts leave nothing.
+        self.delete_unneeded().await?;
+        let backup = BackupName::at(self.clock.now());
+        let bytes = write(&self.owner.store, &self.keyring, backup, self.owner.meta.snapshot().await?).await?;
+        info!(%backup, bytes, "wrote a backup of the metadata");
+        self.delete_unneeded().await
+    }
+
+    async fn delete_unneeded(&self) -> Result<(), BackupError> {
+        for backup in unneeded(&self.list().await?, self.clock.now()) {
+            self.owner.store.delete(backup).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes a snapshot as a backup. Returns the stored bytes.
+async fn write(
+    store: &ClusterObjects,
+    keyring: &Arc<Keyring>,
+    backup: BackupName,
+    mut pieces: SnapshotPieces,
+) -> Result<usize, BackupError> {
+    let mut part = BackupPart { backup, number: 0, is_last: false };
+    let mut bytes = 0;
+    while !part.is_last {
+        let mut content = Vec::new();
+        while content.len() < PART_BYTES && !part.is_last {
+            let piece = pieces.try_next().await?;
+            part.is_last = piece.is_none();
+            content.extend(piece.unwrap_or_default());
+        }
+        let keyring = Arc::clone(keyring);
+        let object = offload(move || encode(&keyring, part, &content)).await.map_err(io::Error::other)??;
+        bytes += object.len();
+        store.put_part(part, object.into()).await?;
+        part.number += 1;
+    }
+    Ok(bytes)
+}
+
+fn encode(keyring: &Keyring, part: BackupPart, content: &[u8]) -> io::Result<Vec<u8>> {
+    let mut compressed = Vec::new();
+    GzEncoder::new(content, Compression::fast()).read_to_end(&mut compressed)?;
+    keyring.seal_object(&part.to_string(), compressed).map_err(io::Error::other)
+}
+
+/// Writes the part of the snapshot file that a part of a backup has.
+///
+/// # Errors
+/// If the object cannot be read or decrypted, or `out` fails.
+pub async fn read_part(
+    store: &ClusterObjects,
+    keyring: &Keyring,
+    part: BackupPart,
+    out: &mut impl Write,
+) -> Result<(), BackupError> {
+    let compressed =
+        keyring.open_object(&part.to_string(), &store.get_part(part).await?).map_err(|error| match error {
+            SealError::OtherKey => BackupError::OtherKey,
+            _ => BackupError::Damaged(part),
+        })?;
+    io::copy(&mut GzDecoder::new(&compressed[..]), out)?;
+    Ok(())
+}
+
+/// The complete backups that are not in the future, the newest first.
+pub fn usable(backups: &[Backup], now: Timestamp) -> impl Iterator<Item = &Backup> {
+    backups.iter().filter(move |backup| backup.is_complete() && backup.name.time() <= now.after(AHEAD_MAX))
+}
+
+/// The backups to delete. Age alone deletes none, so the last ones stay however long no new one succeeds.
+fn unneeded(backups: &[Backup], now: Timestamp) -> Vec<&Backup> {
+    let mut last_of_days: Vec<&Backup> = usable(backups, now).collect();
+    last_of_days.dedup_by_key(|backup| Day::of(backup.name.time()));
+    last_of_days.truncate(KEPT_DAYS);
+    let old = usable(backups, now).skip(KEPT_NEWEST).filter(|backup| !last_of_days.contains(backup));
+    backups.iter().filter(|backup| !backup.is_complete()).chain(old).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3600 * 1000;
+
+    fn backup(hour: u64, parts: &[(u32, bool)]) -> Backup {
+        let name = BackupName::at(Timestamp(hour * HOUR));
+        Backup {
+            name,
+            parts: parts.iter().map(|&(number, is_last)| BackupPart { backup: name, number, is_last }).collect(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_large_snapshot_comes_back_from_its_parts_and_one_that_breaks_off_is_no_backup() {
+        let store = roadstead_storage::testing::faulty::FaultyStore::in_memory_bucket().cluster_objects();
+        let keyring = Arc::new(Keyring::generate().unwrap());
+        let pieces = || (0..3).map(|byte| Ok(vec![byte; PART_BYTES / 2]));
+        let [first, second] = [1, 2].map(|hour| BackupName::at(Timestamp(hour * HOUR)));
+        write(&store, &keyring, first, Box::pin(futures::stream::iter(pieces()))).await.unwrap();
+        let broken = pieces().chain([Err(MetaError::Compacted)]);
+        write(&store, &keyring, second, Box::pin(futures::stream::iter(broken))).await.unwrap_err();
+
+        let backups = store.backups().await.unwrap();
+        let newest = usable(&backups, second.time()).next().unwrap();
+        assert_eq!((backups.len(), newest.name, newest.parts.len()), (2, first, 2));
+        let mut snapshot = Vec::new();
+        for part in &newest.parts {
+            read_part(&store, &keyring, *part, &mut snapshot).await.unwrap();
+        }
+        assert!(snapshot == pieces().map(Result::unwrap).collect::<Vec<_>>().concat());
+    }
+
+    #[test]
+    fn the_last_six_backups_stay_and_one_for_each_of_seven_days() {
+        let mut backups = Vec::new();
+        for hour in (0..=30 * 24).step_by(4) {
+            backups.insert(0, backup(hour, &[(0, true)]));
+            let deleted: Vec<Backup> = unneeded(&backups, Timestamp(hour * HOUR)).into_iter().cloned().collect();
+            backups.retain(|backup| !deleted.contains(backup));
+        }
+        let ages: Vec<u64> = backups.iter().map(|backup| 30 * 24 - backup.name.time().0 / HOUR).collect();
+        assert_eq!(ages, [0, 4, 8, 12, 16, 20, 28, 52, 76, 100, 124]);
+        assert_eq!(unneeded(&backups, Timestamp(400 * 24 * HOUR)), [] as [&Backup; 0]);
+    }
+
+    #[test]
+    fn a_backup_with_a_missing_part_or_from_the_future_is_not_the_newest() {
+        let backups = [
+            backup(99, &[(0, true)]),
+            backup(3, &[(0, false)]),
+            backup(2, &[(1, true)]),
+            backup(1, &[(0, false), (1, true)]),
+        ];
+        assert_eq!(usable(&backups, Timestamp(4 * HOUR)).collect::<Vec<_>>(), [&backups[3]]);
+        assert_eq!(unneeded(&backups, Timestamp(4 * HOUR)), [&backups[1], &backups[2]]);
+    }
+}

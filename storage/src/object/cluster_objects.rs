@@ -1,0 +1,106 @@
+//! The objects that tie a store to its cluster: the note of its owner, and the backups of the metadata.
+//!
+//! A backup is a series of small objects, and not one upload in parts. So it needs no request beyond put, get, list and delete, and
+//! what a killed gateway has left is in the listing.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
+
+use super::tier::ObjectTier;
+use crate::error::{Operation, StorageError};
+use crate::key::{self, BackupName, BackupPart};
+use crate::object::error::without_object;
+use crate::object::handle::Inner;
+
+/// Most bytes of the note of the owner that are read.
+const OWNER_MAX: u64 = 256;
+
+/// Access to the owner and the backups of a store. Cheap to clone.
+#[derive(Clone)]
+pub struct ClusterObjects(Arc<Inner>);
+
+/// The stored parts of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Backup {
+    pub name: BackupName,
+    /// In order.
+    pub parts: Vec<BackupPart>,
+}
+
+impl Backup {
+    /// Whether it has all its parts. If not, it is being written or deleted, or its gateway was stopped.
+    pub fn is_complete(&self) -> bool {
+        (1..)
+            .zip(&self.parts)
+            .all(|(count, part)| part.number as usize + 1 == count && part.is_last == (count == self.parts.len()))
+    }
+}
+
+impl fmt::Debug for ClusterObjects {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ClusterObjects({})", self.0.store)
+    }
+}
+
+impl ObjectTier {
+    /// Access to the owner and the backups in the same store.
+    pub fn cluster_objects(&self) -> ClusterObjects {
+        ClusterObjects(Arc::clone(&self.inner))
+    }
+}
+
+impl ClusterObjects {
+    /// The cluster and region that the store belongs to; `None` for a new store.
+    pub async fn owner(&self) -> Result<Option<String>, StorageError> {
+        let failed = |error| without_object(Operation::Probe, error);
+        match self.0.store.get(&key::OWNER.into()).await {
+            Ok(note) if note.meta.size <= OWNER_MAX => {
+                Ok(Some(String::from_utf8_lossy(&note.bytes().await.map_err(failed)?).trim().to_owned()))
+            }
+            Ok(_) => Ok(Some("an unknown program".to_owned())),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    pub async fn set_owner(&self, owner: &str) -> Result<(), StorageError> {
+        let written = self.0.store.put(&key::OWNER.into(), format!("{owner}\n").into()).await;
+        written.map(drop).map_err(|error| without_object(Operation::Probe, error))
+    }
+
+    /// All backups, the newest first, also the incomplete ones.
+    pub async fn backups(&self) -> Result<Vec<Backup>, StorageError> {
+        let listed = self.0.store.list(Some(&key::BACKUPS.into()));
+        let parts = listed.try_filter_map(async |meta| Ok(key::parse_backup_part(&meta.location))).try_collect();
+        let mut parts: Vec<BackupPart> = parts.await.map_err(|error| without_object(Operation::List, error))?;
+        parts.sort_unstable();
+        let backups = parts.chunk_by(|one, next| one.backup == next.backup).rev();
+        Ok(backups.map(|parts| Backup { name: parts[0].backup, parts: parts.to_vec() }).collect())
+    }
+
+    pub async fn put_part(&self, part: BackupPart, bytes: Bytes) -> Result<(), StorageError> {
+        self.0.admit(bytes.len() as u64)?;
+        let written = self.0.store.put(&part.to_string().into(), bytes.into()).await;
+        written.map(drop).map_err(|error| without_object(Operation::Put, error))
+    }
+
+    pub async fn get_part(&self, part: BackupPart) -> Result<Bytes, StorageError> {
+        let failed = |error| without_object(Operation::Get, error);
+        self.0.store.get(&part.to_string().into()).await.map_err(failed)?.bytes().await.map_err(failed)
+    }
+
+    /// Removes a backup. Returns `Ok` if it does not exist.
+    pub async fn delete(&self, backup: &Backup) -> Result<(), StorageError> {
+        for part in &backup.parts {
+            match self.0.store.delete(&part.to_string().into()).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(without_object(Operation::Delete, error)),
+            }
+        }
+        Ok(())
+    }
+}
