@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use roadstead_api::Role;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::shown;
 
@@ -15,7 +16,7 @@ use crate::messages::{
 use crate::provider_block;
 use crate::resources::{self, DATA_SOURCES, RESOURCES};
 use crate::schema::{Schema, select};
-use crate::state::{self, State};
+use crate::state::{self, Origin, State};
 use crate::values::{Object, Values, encode_state, field, id};
 
 #[derive(Debug, Default)]
@@ -163,11 +164,17 @@ impl Provider {
         let schema = resource.schema();
         let prior = state.as_ref().map(|prior| prior.attributes.clone());
         let Some(planned) = Values::decode(request.new_state.as_ref())? else {
-            resource.delete(&self.server("delete", &schema)?, id(&prior.unwrap_or_default(), "id")).await?;
+            // A plan may have been made without a refresh, or with another token.
+            if let Some(existing) = self.refresh(resource, state.clone().unwrap_or_default()).await? {
+                resource.delete(&self.server("delete", &schema)?, id(&existing.attributes, "id")).await?;
+            }
             *state = None;
             return Ok(());
         };
-        let settings = state::settings(&schema, &planned.known, &decode(request.config.as_ref())?.known);
+        let config = decode(request.config.as_ref())?;
+        // Only now does the configuration have the values that `ignore_changes` keeps out of the plan.
+        resource.check_plan(prior.as_ref(), &planned, &config)?;
+        let settings = state::settings(&schema, &planned.known, &config.known);
         self.check_references(&schema, prior.as_ref(), &settings).await?;
         let changed = match prior {
             Some(prior) => resource.update(&self.server("change", &schema)?, id(&prior, "id"), &prior, &settings).await,
@@ -211,8 +218,25 @@ impl Provider {
     /// `None` if the object no longer exists.
     async fn refresh(&self, resource: &dyn Resource, state: State) -> Result<Option<State>, Failure> {
         let schema = resource.schema();
-        let actual = resource.read(&self.server("read", &schema)?, id(&state.attributes, "id")).await?;
-        Ok(actual.filter(|actual| state.describes(actual)).map(|actual| state.refreshed(&schema, &actual)))
+        let (server, id) = (self.server("read", &schema)?, id(&state.attributes, "id"));
+        let Some(actual) = resource.read(&server, id).await? else {
+            // Roadstead answers 404 to the token of another group too.
+            let caller = server.caller().await?;
+            return match state.origin.group.filter(|group| *group != caller.group_id && caller.role != Role::Admin) {
+                Some(group) => Err(Failure::new(format!(
+                    "cannot read {} {id}: it belongs to group {group}, and the token `{}` to group {}; use a token of that group, or an admin's",
+                    schema.noun(),
+                    shown(&caller.name),
+                    caller.group_id
+                ))),
+                None => Ok(None),
+            };
+        };
+        if !state.describes(&actual) {
+            return Ok(None);
+        }
+        let managed = resource.managed(&server, &state.attributes, actual).await?;
+        Ok(Some(state.refreshed(&schema, &managed)))
     }
 
     fn server(&self, verb: &str, schema: &Schema) -> Result<Server<'_>, Failure> {
@@ -238,13 +262,15 @@ fn decode(config: Option<&DynamicValue>) -> Result<Values, Failure> {
 }
 
 fn decode_state(state: Option<&DynamicValue>, private: &[u8]) -> Result<Option<State>, Failure> {
-    let created_at = String::from_utf8_lossy(private).into_owned();
-    Ok(Values::decode(state)?.map(|values| State { attributes: values.known, created_at }))
+    let origin = serde_json::from_slice(private).unwrap_or_default();
+    Ok(Values::decode(state)?.map(|values| State { attributes: values.known, origin }))
 }
 
 /// The state and the private data of a response.
 fn encode(state: Option<State>) -> (Option<DynamicValue>, Vec<u8>) {
-    let private = state.as_ref().map(|state| state.created_at.clone().into_bytes()).unwrap_or_default();
+    // The response for a data source has another field in this place.
+    let origin = state.as_ref().map(|state| &state.origin).filter(|origin| **origin != Origin::default());
+    let private = origin.and_then(|origin| serde_json::to_vec(origin).ok()).unwrap_or_default();
     (Some(encode_state(state.map(|state| state.attributes))), private)
 }
 

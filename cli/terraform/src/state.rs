@@ -1,5 +1,6 @@
 //! The planned state of a resource, its state after a change, and drift (pure).
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::schema::{Attribute, Schema, Source, select};
@@ -9,9 +10,16 @@ use crate::values::{Object, Values, field};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct State {
     pub(super) attributes: Object,
-    /// When the object was created; empty if that is not known. Terraform stores it as private data. Another server, or one that was
-    /// set up again, has other objects with the same IDs.
+    pub(super) origin: Origin,
+}
+
+/// Identifies an object beyond its ID. Terraform stores it as private data.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    /// Empty if it is not known. Another server, or one that was set up again, has other objects with the same IDs.
     pub(super) created_at: String,
+    /// The group whose tokens can read it.
+    pub(super) group: Option<u64>,
 }
 
 pub(super) struct Plan {
@@ -87,7 +95,7 @@ impl State {
 
     /// Whether `actual` is the object that the state describes.
     pub(super) fn describes(&self, actual: &Object) -> bool {
-        self.created_at.is_empty() || *field(actual, "created_at") == *self.created_at
+        self.origin.created_at.is_empty() || *field(actual, "created_at") == *self.origin.created_at
     }
 
     /// The state after the object was read as `actual`. Attributes that the server does not report stay, and so do other spellings
@@ -101,7 +109,9 @@ impl State {
                 attributes.insert(attribute.name.to_owned(), value);
             }
         }
-        Self { attributes, created_at: field(actual, "created_at").as_str().unwrap_or_default().to_owned() }
+        let created_at = field(actual, "created_at").as_str().unwrap_or_default().to_owned();
+        let group = field(actual, if schema.name == "group" { "id" } else { "group_id" }).as_u64();
+        Self { attributes, origin: Origin { created_at, group } }
     }
 }
 

@@ -9,6 +9,9 @@ use serde_json::Value;
 use crate::connection::{TOKEN_VARIABLE, TokenSource, URL_VARIABLE};
 use crate::text_forms::shown;
 
+/// The message of Roadstead's own 404. A proxy without a route has another one.
+const NOT_FOUND: &str = "404 Not found";
+
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
     #[error("cannot set up the HTTP client")]
@@ -65,6 +68,9 @@ impl ApiError {
             401 => Self::Unauthorized { action, url, advice: advice_of_token(origin) },
             403 => Self::Forbidden { action },
             404 if message.is_none() => Self::NotRoadstead { action, url, what: "404 without a message".to_owned() },
+            404 if let Some(other) = message.as_ref().filter(|text| *text != NOT_FOUND) => {
+                Self::NotRoadstead { action, url, what: format!("404: {other}") }
+            }
             404 => Self::NotFound { action, missing },
             400 | 409 | 422 => {
                 let reason = message.unwrap_or_else(|| format!("{url} answers {status}"));

@@ -1,7 +1,7 @@
 //! `roadstead_registry`, with its links.
 
 use async_trait::async_trait;
-use roadstead_api::{GroupName, Rule, UpstreamOrder, spec, v1, v4};
+use roadstead_api::{GroupName, Role, Rule, UpstreamOrder, spec, v1, v4};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -16,6 +16,28 @@ fn with_upstream_ids(mut registry: Object) -> Object {
     let ids = links.map(|link| link["upstream_id"].clone()).collect();
     registry.insert("upstream_ids".to_owned(), ids);
     registry
+}
+
+fn upstream_ids(object: &Object) -> Vec<Value> {
+    field(object, "upstream_ids").as_array().cloned().unwrap_or_default()
+}
+
+/// The upstreams of other groups that an admin has added beside those of a team's code, each with its index. The team could not add
+/// them again.
+async fn added_by_admin(
+    server: &Server<'_>,
+    registry: &Object,
+    known: &[Value],
+) -> Result<Vec<(usize, Value)>, Failure> {
+    let mut added: Vec<_> =
+        upstream_ids(registry).into_iter().enumerate().filter(|(_, id)| !known.contains(id)).collect();
+    if added.is_empty() || server.caller().await?.role == Role::Admin {
+        return Ok(Vec::new());
+    }
+    let mut own = server.list(v1::LIST_UPSTREAMS.unfiltered()).await?;
+    own.retain(|upstream| field(upstream, "group_id") == field(registry, "group_id"));
+    added.retain(|(_, id)| own.iter().all(|upstream| field(upstream, "id") != id));
+    Ok(added)
 }
 
 fn distinct(ids: &Value) -> Result<Value, String> {
@@ -76,7 +98,7 @@ impl Resource for Registry {
                 Attribute::required(
                     "upstream_ids",
                     Type::list_of(Type::Id("upstream")),
-                    "All its upstreams, in lookup order. Only an admin can add one of another group.",
+                    "All its upstreams, in lookup order. Only an admin can add one of another group, and an apply with a team's token leaves that one in its place.",
                 )
                 .parser(distinct),
                 Attribute::computed(
@@ -96,6 +118,15 @@ impl Resource for Registry {
 
     async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
         Ok(server.get(v1::SHOW_REGISTRY.id(id)).await?.map(with_upstream_ids))
+    }
+
+    async fn managed(&self, server: &Server<'_>, state: &Object, mut actual: Object) -> Result<Object, Failure> {
+        let mut ids = upstream_ids(&actual);
+        for (index, _) in added_by_admin(server, &actual, &upstream_ids(state)).await?.into_iter().rev() {
+            ids.remove(index);
+        }
+        actual.insert("upstream_ids".to_owned(), ids.into());
+        Ok(actual)
     }
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
@@ -123,8 +154,12 @@ impl Resource for Registry {
         if access_changes && settings["anonymous_pull"] == false {
             registry = server.send(access.clone()).await.map(with_upstream_ids)?;
         }
-        if *field(&registry, "upstream_ids") != settings["upstream_ids"] {
-            let order = json!({ "upstream_ids": settings["upstream_ids"], "open_shared_upstreams": settings["open_shared_upstreams"] });
+        let mut ids = upstream_ids(settings);
+        for (index, id) in added_by_admin(server, &registry, &ids).await? {
+            ids.insert(index.min(ids.len()), id);
+        }
+        if upstream_ids(&registry) != ids {
+            let order = json!({ "upstream_ids": ids, "open_shared_upstreams": settings["open_shared_upstreams"] });
             let replaced = server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).unchecked_fields(order)).await;
             registry = replaced.map_err(|failure| failure.about("upstream_ids"))?;
         }

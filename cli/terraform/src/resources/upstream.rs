@@ -100,7 +100,17 @@ impl Resource for Upstream {
             let reason = "is missing: it is sent for a new upstream, and when url, token_host, auth, auth_as, username or password_wo_version changes";
             return Err(Failure::invalid("password_wo", reason));
         }
-        Ok(())
+        let is_ignored = |one: &Attribute| {
+            ["url", "token_host"].contains(&one.name)
+                && !one.is_same(field(&planned.known, one.name), field(&config.known, one.name))
+        };
+        match attributes().into_iter().find(is_ignored).filter(|_| sends_password(prior, &planned.known)) {
+            Some(address) => {
+                let reason = "is another one at the server, and the password is sent only to the one in the code; remove it from ignore_changes";
+                Err(Failure::invalid(address.name, reason))
+            }
+            None => Ok(()),
+        }
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
@@ -120,13 +130,17 @@ impl Resource for Upstream {
     /// Terraform deletes an upstream before it changes the registries that used it, and that change may fail.
     async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
         let upstream = self.read(server, id).await?.unwrap_or_default();
-        let registry = &field(&upstream, "registry_upstreams")[0]["registry_id"];
-        if !registry.is_null() && *field(&upstream, "owns") != json!([]) {
-            return Err(Failure::new(format!(
-                "cannot {}: registry {registry} still uses it, and would ask other upstreams for the images that it owns; remove it \
-                 from upstream_ids first, in an apply of its own",
-                server.action
-            )));
+        for link in field(&upstream, "registry_upstreams").as_array().into_iter().flatten() {
+            let number = link["registry_id"].as_u64().unwrap_or_default();
+            let registry = server.get(v1::SHOW_REGISTRY.id(number)).await?.unwrap_or_default();
+            let reason = if field(&registry, "group_id") != field(&upstream, "group_id") {
+                "of another group uses it; remove it from that registry first, or add a `moved` block if only the label has changed"
+            } else if *field(&upstream, "owns") != json!([]) {
+                "still uses it, and would ask other upstreams for the images that it owns; remove it from upstream_ids first, in an apply of its own"
+            } else {
+                continue;
+            };
+            return Err(Failure::new(format!("cannot {}: registry {number} {reason}", server.action)));
         }
         server.delete(v4::DELETE_UPSTREAM.id(id)).await
     }
