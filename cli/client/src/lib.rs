@@ -28,6 +28,7 @@ use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::connection::{Connection, ServerAccess, server_url};
 use roadstead_cli_common::exit::print;
 use roadstead_cli_common::saved_logins::Login;
+pub use runtimes::containerd::hosts_toml;
 
 /// The end of the help text of every command.
 pub(crate) const AFTER_HELP: &str = "\

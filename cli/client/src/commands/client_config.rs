@@ -63,7 +63,10 @@ impl ConfiguredClient {
             }
             Self::Kaniko => {
                 let http = if *plain { format!("--insecure-registry={host}\n") } else { String::new() };
-                ("the arguments of /kaniko/executor", format!("--registry-map=index.docker.io={prefix}\n{http}"))
+                (
+                    "the arguments of /kaniko/executor",
+                    format!("--registry-map=index.docker.io={prefix}\n--skip-default-registry-fallback\n{http}"),
+                )
             }
         };
         ConfigurationSnippet { path, content }
@@ -73,12 +76,21 @@ impl ConfiguredClient {
     fn advice(self, address: &Address, has_private_authority: bool) -> Vec<String> {
         let Address { host, url, .. } = address;
         let mut advice = Vec::new();
+        let without_fallback = match self {
+            Self::Docker | Self::Buildkit => Some(format!("use names such as {}/library/alpine", address.prefix())),
+            Self::K3s => Some("start it with --disable-default-registry-endpoint".to_owned()),
+            Self::Containerd | Self::Podman | Self::Kaniko => None,
+        };
+        advice.extend(without_fallback.map(|remedy| {
+            format!(
+                "Warning: if Roadstead fails or refuses a pull, also for a missing token, this client pulls from Docker Hub without a \
+                 message. To prevent that, {remedy}"
+            )
+        }));
         if self == Self::Docker {
             advice.push(format!("Before version 25, Docker needs the address without the path: {url}"));
-            advice.push(format!(
-                "Docker sends no credentials to a mirror. If pulls need a token, use names such as {}/library/alpine",
-                address.prefix()
-            ));
+            advice
+                .push("Docker sends no credentials to a mirror, so this works only if pulls need no token".to_owned());
         }
         if self == Self::Containerd {
             advice.push("If pulls need a token, add [host.\"…\".header] with authorization = \"Basic \" and the base64 of ci:TOKEN".to_owned());
@@ -124,6 +136,23 @@ mod tests {
     use url::Url;
 
     use super::*;
+
+    #[test]
+    fn each_client_has_no_fallback_or_a_warning() {
+        let address = Address::of(&Url::parse("https://roadstead.example").unwrap(), 1);
+        for client in ConfiguredClient::value_variants() {
+            let content = client.configuration(&address).content;
+            let has_no_fallback = [
+                "server = \"https://roadstead.example/all\"",
+                "prefix = \"docker.io\"\nlocation = \"roadstead.example/all\"",
+                "--skip-default-registry-fallback",
+            ]
+            .iter()
+            .any(|setting| content.contains(setting));
+            let is_warned = client.advice(&address, false).iter().any(|line| line.starts_with("Warning"));
+            assert_ne!(has_no_fallback, is_warned, "{client:?}");
+        }
+    }
 
     #[test]
     fn each_client_has_the_prefix_and_accepts_plain_http_only_if_needed() {

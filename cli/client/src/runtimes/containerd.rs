@@ -37,9 +37,16 @@ pub(super) fn leads(files: &[(String, toml::Table)], address: &Address) -> Mirro
 }
 
 pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
-    let content = format!(
-        "server = \"https://registry-1.docker.io\"\n\n[host.\"{}\"]\n  capabilities = [\"pull\", \"resolve\"]\n",
-        address.mirror()
-    );
-    ConfigurationSnippet { path: "/etc/containerd/certs.d/docker.io/hosts.toml", content }
+    ConfigurationSnippet {
+        path: "/etc/containerd/certs.d/docker.io/hosts.toml",
+        content: hosts_toml(&address.mirror()),
+    }
+}
+
+/// The `hosts.toml` with which containerd pulls through the virtual registry at `url`, and never from the registry itself.
+///
+/// `server` is the fallback after any failure, also after a missing token. The table is needed too: containerd 1.6 reads `ca` and
+/// `header` only there.
+pub fn hosts_toml(url: &str) -> String {
+    format!("server = \"{url}\"\n\n[host.\"{url}\"]\n  capabilities = [\"pull\", \"resolve\"]\n")
 }

@@ -57,7 +57,9 @@ pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
         // A file in another version of the format is ignored.
         let file: RegistriesConf = file.clone().try_into().unwrap_or_default();
         for registry in file.registries {
-            if registry.mirrors.iter().any(|mirror| here(&mirror.location)) {
+            if here(&registry.location) && registry.prefix.as_deref().is_some_and(|prefix| !here(prefix))
+                || registry.mirrors.iter().any(|mirror| here(&mirror.location))
+            {
                 names.push(registry.prefix.unwrap_or(registry.location));
             }
         }
@@ -65,7 +67,7 @@ pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
     if names.is_empty() {
         return MirrorState::Elsewhere(format!("no registry of its registries.conf has a mirror at {}", address.host));
     }
-    MirrorState::Here { names, by: "registry.mirror", bare: false }
+    MirrorState::Here { names, by: "registries.conf", bare: false }
 }
 
 pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
@@ -74,8 +76,7 @@ pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
     let insecure = if address.plain { "insecure = true\n" } else { "" };
     let itself =
         if address.plain { format!("[[registry]]\nlocation = \"{host}\"\n{insecure}\n") } else { String::new() };
-    let content = format!(
-        "{itself}[[registry]]\nlocation = \"docker.io\"\n\n[[registry.mirror]]\nlocation = \"{prefix}\"\n{insecure}"
-    );
+    // After a `[[registry.mirror]]` has failed, the clients would pull from Docker Hub without a message.
+    let content = format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{prefix}\"\n{insecure}");
     ConfigurationSnippet { path: "/etc/containers/registries.conf", content }
 }

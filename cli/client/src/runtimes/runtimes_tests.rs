@@ -132,7 +132,7 @@ fn a_user_of_his_own_mind_has_his_own_registries() {
     let (_folder, machine) = machine(&[("containers/registries.conf", &paste.content)]);
     let own = machine.home.as_ref().unwrap().join(".config/containers");
     let now = || Runtime::Podman.leads(&machine, &address("http://roadstead.example:8080")).unwrap();
-    assert_eq!(now(), MirrorState::Here { names: vec!["docker.io".to_owned()], by: "registry.mirror", bare: false });
+    assert_eq!(now(), MirrorState::Here { names: vec!["docker.io".to_owned()], by: "registries.conf", bare: false });
     std::fs::create_dir_all(&own).unwrap();
     std::fs::write(own.join("registries.conf"), "").unwrap();
     assert!(matches!(now(), MirrorState::Elsewhere(_)));

@@ -32,9 +32,8 @@ impl Clients {
         let insecure = if base_url.starts_with("http:") { "\ninsecure = true" } else { "" };
 
         let mirror = format!("host.\"{base_url}/{path}\"");
-        let mut hosts = format!(
-            "server = \"https://registry-1.docker.io\"\n\n[{mirror}]\n  capabilities = [\"pull\", \"resolve\"]"
-        );
+        let mut hosts =
+            format!("server = \"{base_url}/{path}\"\n\n[{mirror}]\n  capabilities = [\"pull\", \"resolve\"]");
         if registry.needs_token {
             hosts += &format!(
                 "\n\n[{mirror}.header]\n  # printf 'ci:%s' TOKEN | base64 -w0\n  authorization = \"Basic BASE64\""
@@ -45,9 +44,7 @@ impl Clients {
         } else {
             format!("[[registry]]\nlocation = \"{host}\"{insecure}\n\n")
         };
-        let podman = format!(
-            "{itself}[[registry]]\nlocation = \"docker.io\"\n\n[[registry.mirror]]\nlocation = \"{host}/{path}\"{insecure}"
-        );
+        let podman = format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{host}/{path}\"{insecure}");
         let gitlab = format!(
             "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \
              - echo \"$CI_JOB_TOKEN\" | docker login -u gitlab-ci-token --password-stdin {word}\n    - {pull}"
