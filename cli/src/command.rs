@@ -9,7 +9,7 @@ use roadstead_client::{self, credential_helper};
 
 use crate::settings::{Overrides, PullOptions, without_empty_variables};
 use crate::startup::restore::Wanted;
-use crate::{cluster, gateway, healthcheck, node, serve, tls};
+use crate::{cluster, gateway, healthcheck, kubernetes, node, serve, tls};
 
 /// The requested command.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub(crate) enum Request {
     Cluster(Box<cluster::Flags>),
     /// Creates certificates.
     Tls(tls::Flags),
+    /// Runs for the Helm chart or the kubelet.
+    Kubernetes(Box<kubernetes::Command>),
     /// Checks whether the process of this container is ready.
     Healthcheck,
     /// Calls the management API of a server.
@@ -84,6 +86,9 @@ enum Command {
     /// Install the provider for Terraform and OpenTofu
     #[command(subcommand, long_about = roadstead_terraform::LONG_ABOUT)]
     TerraformProvider(roadstead_terraform::Command),
+    /// Run in Kubernetes: for the Helm chart, and as the credential provider of the kubelet
+    #[command(subcommand, long_about = kubernetes::LONG_ABOUT)]
+    Kubernetes(Box<kubernetes::Command>),
     /// Check whether the process of this container is ready
     #[command(long_about = healthcheck::LONG_ABOUT)]
     Healthcheck,
@@ -125,6 +130,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
         Command::Tls(flags) => Request::Tls(flags),
         Command::Client(command) => Request::Client(command),
         Command::TerraformProvider(command) => Request::TerraformProvider(command),
+        Command::Kubernetes(command) => Request::Kubernetes(command),
         Command::Healthcheck => Request::Healthcheck,
         Command::CredentialHelper { action } => Request::CredentialHelper(action),
         Command::Completion { shell } => Request::Completion(shell),

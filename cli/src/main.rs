@@ -10,6 +10,7 @@ mod command;
 mod directory;
 mod gateway;
 mod healthcheck;
+mod kubernetes;
 mod node;
 mod serve;
 mod settings;
@@ -48,6 +49,7 @@ fn main() -> ExitCode {
         Request::Node(options) => run_server(options, node::plan, node::run),
         Request::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),
         Request::Tls(flags) => run_command(tls::plan(flags), tls::run),
+        Request::Kubernetes(command) => run_command(Ok::<_, Infallible>(*command), kubernetes::run),
         Request::Healthcheck => run_command(healthcheck::plan(variable), healthcheck::run),
         Request::Client(command) => run_command(roadstead_client::plan(*command, variable), roadstead_client::run),
         Request::CredentialHelper(action) => roadstead_client::credential_helper::run(action, variable),

@@ -61,7 +61,7 @@ pub(crate) enum CallError {
 
 impl Admin {
     /// Uses the certificates of `identity`, or plain text without one.
-    pub(super) fn new(node: HostPort, identity: Option<Identity>) -> Self {
+    pub(crate) fn new(node: HostPort, identity: Option<Identity>) -> Self {
         Self { node, has_identity: identity.is_some(), dialer: Dialer::new(identity) }
     }
 
@@ -128,7 +128,7 @@ impl Admin {
     }
 
     /// Returns the status of the whole cluster.
-    pub(super) async fn status(&self) -> Result<StatusResponse, CallError> {
+    pub(crate) async fn status(&self) -> Result<StatusResponse, CallError> {
         let mut client = self.client()?;
         self.response("show the cluster", QUERY_TIMEOUT, client.status(StatusRequest { local: false })).await
     }

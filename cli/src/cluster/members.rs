@@ -18,7 +18,7 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Initializes a cluster, unless one of the other nodes is in one.
-pub(super) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String, CallError> {
+pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String, CallError> {
     let node = admin.node();
     // Jobs that set up a cluster may run again.
     let cluster = admin.status().await?.cluster;
@@ -43,7 +43,7 @@ pub(super) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String,
 }
 
 /// Adds a node and reports its progress.
-pub(super) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: bool) -> Result<String, CallError> {
+pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: bool) -> Result<String, CallError> {
     let request = AddNodeRequest { node, address: address.to_string(), voter };
     let mut add_client = admin.client()?;
     let mut client = admin.client()?;

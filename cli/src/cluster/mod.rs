@@ -6,9 +6,9 @@
 //! Every command does one thing and exits. Results go to standard output, progress to standard error.
 
 mod backup;
-mod call;
+pub(crate) mod call;
 mod flags;
-mod members;
+pub(crate) mod members;
 mod status;
 
 use std::ffi::OsString;

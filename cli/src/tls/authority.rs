@@ -3,7 +3,7 @@
 //! The key defines the authority: its name and key identifier are derived from the key. Certificates can therefore be
 //! signed without the authority's own certificate, and two authorities never have the same name.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -37,10 +37,16 @@ pub(crate) struct Validity {
     pub(crate) valid: Duration,
 }
 
+impl Validity {
+    pub(crate) fn from_now(valid: Duration) -> Self {
+        Self { from: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(), valid }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Subject {
-    /// The role that the certificate proves.
-    pub(crate) role: ProcessRole,
+    /// The roles that the certificate proves.
+    pub(crate) roles: Vec<ProcessRole>,
     pub(crate) name: String,
     pub(crate) validity: Validity,
 }
@@ -93,7 +99,8 @@ impl Authority {
     /// Generates a key and signs a certificate for it.
     pub(crate) fn issue(&self, subject: &Subject) -> Result<Issued, AuthorityError> {
         let key = KeyPair::generate()?;
-        let mut params = CertificateParams::new([subject.role.host().to_owned()])?;
+        let hosts: Vec<String> = subject.roles.iter().map(|role| role.host().to_owned()).collect();
+        let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name = distinguished_name(&subject.name);
         // Every process is both server and client.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -129,8 +136,6 @@ fn serial() -> Result<SerialNumber, AuthorityError> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{SystemTime, UNIX_EPOCH};
-
     use super::*;
     use crate::settings::tls::verify;
 
@@ -142,7 +147,7 @@ mod tests {
 
     fn issued(authority: &Authority, from: Duration, valid: Duration) -> String {
         let subject =
-            Subject { role: ProcessRole::Node, name: "node-1".to_owned(), validity: Validity { from, valid } };
+            Subject { roles: vec![ProcessRole::Node], name: "node-1".to_owned(), validity: Validity { from, valid } };
         authority.issue(&subject).unwrap().certificate
     }
 

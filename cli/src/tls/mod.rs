@@ -2,12 +2,12 @@
 //!
 //! This file has the shortest and longest validity, the rules for names, and the printed text.
 
-mod authority;
+pub(crate) mod authority;
 mod files;
 mod flags;
 
 use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use authority::{Authority, AuthorityError, Subject, Validity};
 use files::{Files, FilesError};
@@ -97,14 +97,14 @@ pub(crate) fn run(plan: Plan) -> Result<(), TlsError> {
 fn init(files: Files, valid: Duration) -> Result<TlsOutput, TlsError> {
     files.ensure_no_authority()?;
     let authority = Authority::new()?;
-    files.write_authority(&authority.certificate(from_now(valid))?, &authority.key())?;
+    files.write_authority(&authority.certificate(Validity::from_now(valid))?, &authority.key())?;
     Ok(TlsOutput::Init(files))
 }
 
 fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Result<TlsOutput, TlsError> {
     files.ensure_not_issued(&name)?;
     let (certificate, key) = files.read_authority()?;
-    let subject = Subject { role, name: name.clone(), validity: from_now(valid) };
+    let subject = Subject { roles: vec![role], name: name.clone(), validity: Validity::from_now(valid) };
     let issued = Authority::from_key(&key)?.issue(&subject)?;
     // Checked before anything is written: processes that trust this authority have to accept the certificate.
     if let Err(reason) = verify(&certificate, &issued.certificate, role) {
@@ -112,11 +112,6 @@ fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Resu
     }
     files.write_issued(&name, &issued.certificate, &issued.key)?;
     Ok(TlsOutput::Issue { files, role, name })
-}
-
-fn from_now(valid: Duration) -> Validity {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Validity { from: now, valid }
 }
 
 /// Output of the command.

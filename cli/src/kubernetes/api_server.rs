@@ -1,0 +1,106 @@
+//! Calls the Kubernetes API as the service account of this pod, for objects of its namespace.
+//!
+//! Three kinds of request do not justify the build time of a client library with the types of the whole API.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Method, StatusCode};
+use roadstead_https::{Certificates, HttpVersion, PemError, client_builder};
+use serde_json::{Value, json};
+
+const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct ApiServer {
+    client: reqwest::Client,
+    url: String,
+    namespace: String,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Resource {
+    Secret,
+    Pod,
+    StatefulSet,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApiServerError {
+    #[error("{0} is not set; this command runs in a pod")]
+    Variable(&'static str),
+    #[error("cannot read {}; this command runs in a pod with the token of a service account", path.display())]
+    Account { path: PathBuf, source: std::io::Error },
+    #[error("the certificate authority of the Kubernetes API cannot be used")]
+    Authority(#[from] PemError),
+    #[error("the Kubernetes API does not respond")]
+    Request(#[from] reqwest::Error),
+    #[error("the Kubernetes API responded with {status}: {message}")]
+    Response { status: StatusCode, message: String },
+}
+
+impl ApiServer {
+    pub(super) fn of_pod() -> Result<Self, ApiServerError> {
+        let variable = |name| std::env::var(name).map_err(|_| ApiServerError::Variable(name));
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        let authority = Certificates::from_pem(account_file("ca.crt")?.as_bytes())?;
+        Ok(Self {
+            client: client_builder([&authority], None, HttpVersion::Auto).no_proxy().timeout(TIMEOUT).build()?,
+            url: format!("https://{host}:{}", variable("KUBERNETES_SERVICE_PORT")?),
+            namespace: account_file("namespace")?,
+        })
+    }
+
+    /// `None` if the object does not exist.
+    pub(super) async fn get(&self, resource: Resource, name: &str) -> Result<Option<Value>, ApiServerError> {
+        match self.request(Method::GET, format!("{}/{name}", self.collection(resource)), None).await {
+            Err(ApiServerError::Response { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Fails if the object exists.
+    pub(super) async fn create(&self, resource: Resource, object: Value) -> Result<Value, ApiServerError> {
+        self.request(Method::POST, self.collection(resource), Some(object)).await
+    }
+
+    /// Fails if the object has changed since it was read.
+    pub(super) async fn delete(&self, resource: Resource, name: &str, object: &Value) -> Result<(), ApiServerError> {
+        let options = json!({"preconditions": {"resourceVersion": object["metadata"]["resourceVersion"]}});
+        self.request(Method::DELETE, format!("{}/{name}", self.collection(resource)), Some(options)).await.map(drop)
+    }
+
+    fn collection(&self, resource: Resource) -> String {
+        let (group, plural) = match resource {
+            Resource::Secret => ("api/v1", "secrets"),
+            Resource::Pod => ("api/v1", "pods"),
+            Resource::StatefulSet => ("apis/apps/v1", "statefulsets"),
+        };
+        format!("{}/{group}/namespaces/{}/{plural}", self.url, self.namespace)
+    }
+
+    async fn request(&self, method: Method, url: String, body: Option<Value>) -> Result<Value, ApiServerError> {
+        // The kubelet replaces the token before it expires.
+        let mut request = self.client.request(method, url).bearer_auth(account_file("token")?);
+        if let Some(body) = body {
+            request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
+        }
+        let response = request.send().await?;
+        let status = response.status();
+        match serde_json::from_slice::<Value>(&response.bytes().await?) {
+            Ok(object) if status.is_success() => Ok(object),
+            Ok(failure) => {
+                let message = failure["message"].as_str().unwrap_or_default().to_owned();
+                Err(ApiServerError::Response { status, message })
+            }
+            Err(error) => Err(ApiServerError::Response { status, message: format!("the body is not JSON: {error}") }),
+        }
+    }
+}
+
+fn account_file(name: &str) -> Result<String, ApiServerError> {
+    let path = Path::new(ACCOUNT).join(name);
+    std::fs::read_to_string(&path).map_err(|source| ApiServerError::Account { path, source })
+}

@@ -1,0 +1,55 @@
+//! The credential provider of the kubelet (<https://kubernetes.io/docs/reference/config-api/kubelet-credentialprovider.v1/>).
+//!
+//! The kubelet sends an image and a token of the pod's service account. The response names that token as the password, and Roadstead
+//! judges it as it does the ID token of a CI job. No server is called here.
+
+use std::io::Read;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Request {
+    image: String,
+    #[serde(default)]
+    service_account_token: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("standard input has no CredentialProviderRequest; the kubelet runs this command")]
+    Invalid(#[from] serde_json::Error),
+    #[error("the kubelet sent no token; set `tokenAttributes` for this provider, which needs Kubernetes 1.34")]
+    NoToken,
+}
+
+pub(super) fn respond(input: impl Read) -> Result<Value, RequestError> {
+    let Request { image, service_account_token } = serde_json::from_reader(input)?;
+    if service_account_token.is_empty() {
+        return Err(RequestError::NoToken);
+    }
+    // The kubelet sends full names, such as docker.io/library/alpine.
+    let registry = image.split('/').next().unwrap_or_default();
+    Ok(json!({
+        "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+        "kind": "CredentialProviderResponse",
+        "cacheKeyType": "Registry",
+        // The kubelet caches the token itself, and renews it in time.
+        "cacheDuration": "0s",
+        "auth": {registry: {"username": "kubelet", "password": service_account_token}},
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_token_is_the_password_for_the_registry_of_the_image() {
+        let request = r#"{"image": "images.example:8443/all/library/alpine", "serviceAccountToken": "token"}"#;
+        let auth = json!({"images.example:8443": {"username": "kubelet", "password": "token"}});
+        assert_eq!(respond(request.as_bytes()).unwrap()["auth"], auth);
+        assert!(matches!(respond(r#"{"image": "docker.io/library/alpine"}"#.as_bytes()), Err(RequestError::NoToken)));
+    }
+}

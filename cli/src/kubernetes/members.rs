@@ -1,0 +1,102 @@
+//! Keeps the members of the cluster in step with the pods of a release.
+
+use std::fmt::Write as _;
+use std::net::ToSocketAddrs as _;
+
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::HostPort;
+use roadstead_rpc::Identity;
+use roadstead_rpc::pb::admin::v1::StatusResponse;
+
+use super::flags::{Check, Member, Setup};
+use crate::cluster::call::{Admin, CallError};
+use crate::cluster::members::{add, init};
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MemberError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("the nodes to join are in no cluster yet")]
+    NoCluster,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CheckError {
+    /// One line, because Helm 4 escapes line breaks.
+    #[error(
+        "this change would stop nodes that are still members, and the cluster could lose its quorum; first remove them: {}; then \
+         repeat the change; then delete their volumes: `{deletion}`. Helm keeps a refused rollback pending: to give it up, roll \
+         back to the deployed revision",
+        removals.join(", ")
+    )]
+    StillMembers { removals: Vec<String>, deletion: String },
+    #[error("this change would stop nodes that may be members; if they are not, repeat it with --no-hooks")]
+    Unknown(#[source] CallError),
+}
+
+/// Initializes the cluster if there is none, and adds the nodes that it lacks.
+pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<(), MemberError> {
+    let (admin, status) = match (find_cluster(Some(identity), &flags.nodes).await?, flags.nodes.first()) {
+        (Some(found), _) => found,
+        (None, Some(first)) if !flags.learner => {
+            let admin = Admin::new(first.clone(), Some(identity.clone()));
+            init(&admin, Vec::new()).await?;
+            progress(format_args!("initialized the cluster on {first}"));
+            (admin, StatusResponse::default())
+        }
+        (None, _) => return Err(MemberError::NoCluster),
+    };
+    // Adding a voter again would change nothing, but fails while that node is down.
+    for member in &flags.members {
+        if !status.nodes.iter().any(|node| node.node == member.number && (node.voter || flags.learner)) {
+            add(&admin, member.number, &member.address, !flags.learner).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that none of the nodes that are to stop is a member. Returns what was found.
+pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> Result<&'static str, CheckError> {
+    let Check { namespace, stateful_set, replicas, nodes, .. } = flags;
+    // The name of a pod resolves while the pod exists, also if it is not ready.
+    let pods: Vec<&Member> = nodes.iter().filter(|node| node.address.to_string().to_socket_addrs().is_ok()).collect();
+    let addresses: Vec<HostPort> = pods.iter().map(|pod| pod.address.clone()).collect();
+    let status = match find_cluster(identity.as_ref(), &addresses).await {
+        Ok(Some((_, status))) => status,
+        Ok(None) => return Ok("There is no cluster yet.\n"),
+        Err(error) if pods.iter().any(|pod| pod.number > *replicas) => return Err(CheckError::Unknown(error)),
+        // The change may be the repair.
+        Err(_) => return Ok("The cluster does not respond, but no pod is stopped.\n"),
+    };
+    let is_stopped_member = |number: &u64| number > replicas && status.nodes.iter().any(|node| node.node == *number);
+    let mut removals = Vec::new();
+    let mut deletion = format!("kubectl -n {namespace} delete pvc");
+    for number in nodes.iter().rev().map(|node| node.number).filter(is_stopped_member) {
+        let remove = format!("roadstead cluster remove --id {number}");
+        removals.push(format!("`kubectl -n {namespace} exec {stateful_set}-1 -- {remove}`"));
+        let _ = write!(deletion, " data-{stateful_set}-{number}");
+    }
+    if removals.is_empty() {
+        Ok("No member is stopped.\n")
+    } else {
+        Err(CheckError::StillMembers { removals, deletion })
+    }
+}
+
+/// The first node that is in a cluster. `None` only if all nodes say that they are in none: if one node has lost its volume while
+/// the others are unreachable, it must not found a second cluster.
+async fn find_cluster(
+    identity: Option<&Identity>,
+    nodes: &[HostPort],
+) -> Result<Option<(Admin, StatusResponse)>, CallError> {
+    let mut failure = None;
+    for node in nodes {
+        let admin = Admin::new(node.clone(), identity.cloned());
+        match admin.status().await {
+            Ok(status) if !status.cluster.is_empty() => return Ok(Some((admin, status))),
+            Ok(_) => {}
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    failure.map_or(Ok(None), Err)
+}

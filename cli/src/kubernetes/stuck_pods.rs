@@ -1,0 +1,66 @@
+//! Replaces pods of nodes that cannot start with an earlier specification.
+//!
+//! A StatefulSet updates one pod and waits until it is ready, but a node is ready only while a majority runs. If the other pods cannot
+//! start, for example because their image does not exist, the corrected specification would never reach them.
+
+use roadstead_cli_common::exit::progress;
+use serde_json::Value;
+
+use super::api_server::{ApiServer, ApiServerError, Resource};
+use super::flags::Member;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PodError {
+    #[error(transparent)]
+    ApiServer(#[from] ApiServerError),
+    #[error("Kubernetes has not processed the StatefulSet {0} yet")]
+    Unprocessed(String),
+    #[error("no pod of the StatefulSet {0} runs with the current specification; see `kubectl describe pods`")]
+    Unproven(String),
+}
+
+pub(super) async fn replace(api: &ApiServer, stateful_set: &str, members: &[Member]) -> Result<(), PodError> {
+    let set = api.get(Resource::StatefulSet, stateful_set).await?;
+    let set = set.filter(|set| set["status"]["observedGeneration"] == set["metadata"]["generation"]);
+    let set = set.ok_or_else(|| PodError::Unprocessed(stateful_set.to_owned()))?;
+    let mut pods = Vec::new();
+    for member in members {
+        pods.extend(api.get(Resource::Pod, &format!("{stateful_set}-{}", member.number)).await?);
+    }
+    let stuck = stuck(&pods, &set["status"]["updateRevision"]);
+    for pod in stuck.ok_or_else(|| PodError::Unproven(stateful_set.to_owned()))? {
+        let name = pod["metadata"]["name"].as_str().unwrap_or_default();
+        api.delete(Resource::Pod, name, pod).await?;
+        progress(format_args!("deleted the pod {name}, which had an earlier specification and did not run"));
+    }
+    Ok(())
+}
+
+/// The pods of other revisions that do not run. `None` until a pod of `revision` runs: that revision might be the faulty one.
+fn stuck<'a>(pods: &'a [Value], revision: &Value) -> Option<Vec<&'a Value>> {
+    let runs = |pod: &Value| {
+        let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+        containers.any(|container| container["name"] == "node" && container["started"] == true)
+    };
+    let is_current = |pod: &Value| pod["metadata"]["labels"]["controller-revision-hash"] == *revision;
+    let is_proven = pods.iter().any(|pod| is_current(pod) && runs(pod));
+    is_proven.then(|| pods.iter().filter(|pod| !is_current(pod) && !runs(pod)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_is_replaced_if_it_does_not_run_and_the_new_revision_does() {
+        let pod = |revision: &str, started: bool| {
+            json!({"metadata": {"labels": {"controller-revision-hash": revision}},
+                   "status": {"containerStatuses": [{"name": "node", "started": started}]}})
+        };
+        let pods = [pod("old", false), pod("old", true), pod("new", false), pod("new", true)];
+        assert_eq!(stuck(&pods, &json!("new")), Some(vec![&pods[0]]));
+        assert_eq!(stuck(&pods[..3], &json!("new")), None);
+    }
+}
