@@ -1,5 +1,5 @@
-# Publishes a release for each tag `vVERSION`: programs, Debian packages and the container image, for amd64 and arm64. The checks
-# test amd64 only.
+# Publishes a release for each tag `vVERSION`: programs, Debian packages and the container image, for amd64 and arm64, and the Helm
+# chart. The checks test amd64 only.
 name: release
 
 on:
@@ -53,7 +53,7 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release
-      packages: write # the image
+      packages: write # the image and the chart
       id-token: write # signatures without a stored key
       attestations: write
     env:
@@ -86,6 +86,15 @@ jobs:
           subject-name: ${{ steps.image.outputs.name }}
           subject-digest: ${{ steps.image.outputs.digest }}
           push-to-registry: true
+      - name: Push the chart
+        env:
+          IMAGE: ${{ steps.image.outputs.name }}
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          sed -i "s|^  repository: .*|  repository: $IMAGE|" deploy/helm/values.yaml
+          helm package deploy/helm --version "$version" --app-version "$version" --destination built/release
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm push "built/release/roadstead-$version.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       - name: Checksums
         working-directory: built/release
         run: sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .
@@ -103,5 +112,6 @@ jobs:
           The [changelog](https://github.com/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md) lists the changes.
 
           - Image: \`$IMAGE\`
+          - Helm chart: \`oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts/roadstead\`
           - The files and images for arm64 are **not tested**.
           - To verify a file: \`gh attestation verify FILE --repo $GITHUB_REPOSITORY\`"
