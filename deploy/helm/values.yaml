@@ -1,14 +1,35 @@
 # Values of the Roadstead chart. docs/operators/kubernetes.md describes the installation.
 
+# Replace `roadstead` in the names of objects, or the whole beginning of these names. Neither can be changed after the installation.
+nameOverride: ""
+fullnameOverride: ""
+
+# Labels of all objects and pods.
+commonLabels: {}
+
 image:
   repository: ghcr.io/roadstead/roadstead
   # The default is the appVersion of the chart.
   tag: ""
   # `sha256:…`. It selects the image, whatever the tag is.
   digest: ""
+  pullPolicy: IfNotPresent
 
 # Names of Secrets with the credentials of the image's registry.
 imagePullSecrets: []
+
+# For all pods and their containers. The defaults meet the pod security standard `restricted`. `null` removes a key.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
 
 # Settings of the gateways, as in gateway.toml: deploy/config/gateway.toml lists every key. The chart sets addresses, directories and
 # certificates. A bucket is required, for example:
@@ -24,6 +45,17 @@ config:
   # Also applies to the nodes.
   log_format: text
 
+# Virtual registries and their rules, as in the file of `roadstead apply`. Each installation, upgrade and rollback applies them, and the
+# upstreams in `config.upstream`. The registry `default` gets the upstreams that none lists. For example:
+#   - {name: ci, upstreams: [hub], rules: [{effect: cooldown, image: "**", delay: 3d}]}
+registries: []
+
+# Whether registries and upstreams that these values do not name are deleted, in the groups that they name.
+prune: false
+
+# Restores the metadata from a backup in the bucket: `newest`, or the name of one. For one `helm upgrade --install`, with new volumes.
+restore: ""
+
 # PersistentVolumeClaim for blobs instead of a bucket. All gateways mount it.
 sharedDirectoryClaim: ""
 
@@ -34,11 +66,12 @@ filesSecret: ""
 # Annotations of the gateways' ServiceAccount, for access to the bucket without a key: `eks.amazonaws.com/role-arn` and the like.
 serviceAccountAnnotations: {}
 
-# Secret with the keys `secret-key`, `admin-token` and `metrics-token` (each 64 random hexadecimal digits). By default the chart generates one and keeps it.
+# Secret with the keys `secret-key`, `admin-token` and `metrics-token` (each 64 random hexadecimal digits). By default, a
+# Job creates one, unless it exists.
 existingSecret: ""
 
-# Whether cert-manager issues and renews the certificates with which nodes and gateways authenticate to each other. Otherwise the chart
-# generates them once; they are valid for ten years.
+# Whether cert-manager issues and renews the certificates with which nodes and gateways authenticate to each other. Otherwise a Job
+# creates them once; they are valid for ten years.
 certManager: false
 
 # Other sources of these certificates.
@@ -68,6 +101,24 @@ ipv6: false
 service:
   type: ClusterIP
   annotations: {}
+  # A fixed address or port, for the configuration of machines. By default, Kubernetes chooses them.
+  clusterIP: ""
+  nodePort: 0
+
+# Makes the machines of the Kubernetes cluster pull through Roadstead: a DaemonSet writes containerd's hosts.toml.
+machines:
+  # Registries as in image names, such as docker.io. Without any, there is no DaemonSet.
+  mirrors: []
+  # The prefix of the virtual registry, also for `helm test`.
+  prefix: all
+  # containerd's `config_path`.
+  hostsDirectory: /etc/containerd/certs.d
+  nodeSelector: {}
+  tolerations: [{operator: Exists}]
+  priorityClassName: ""
+
+# The image that `helm test` pulls.
+testImage: library/alpine:3.20
 
 ingress:
   enabled: false
@@ -88,6 +139,11 @@ gateways:
   targetCpu: 70
   # Environment variables, such as `HTTPS_PROXY` for upstreams, or `OTEL_EXPORTER_OTLP_ENDPOINT` for traces.
   env: {}
+  # Variables from Secrets and ConfigMaps, for example: [{secretRef: {name: passwords}}]
+  envFrom: []
+  # As in the specification of a pod. Jobs that read `config` get them too.
+  extraVolumes: []
+  extraVolumeMounts: []
   # A quarter of the memory limit keeps blobs. Storage: `blob_disk` in `config`, and room for running downloads.
   resources:
     requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 10Gi}
@@ -100,6 +156,7 @@ gateways:
   # Replaces the default, which prefers different machines and zones. Without `labelSelector`, a constraint counts these pods.
   topologySpreadConstraints: []
   podAnnotations: {}
+  podLabels: {}
 
 # The nodes of Roadstead, which store the metadata.
 nodes:
@@ -113,16 +170,20 @@ nodes:
     storageClassName: ""
   # Environment variables, such as `OTEL_EXPORTER_OTLP_ENDPOINT` for traces.
   env: {}
+  envFrom: []
+  extraVolumes: []
+  extraVolumeMounts: []
   resources:
     requests: {cpu: 250m, memory: 512Mi}
     limits: {memory: 2Gi}
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
-  # As for the gateways. The Job that adds the nodes to the cluster also gets the annotations.
+  # As for the gateways. Jobs run on the machines that nodes may use, and get their annotations and labels.
   affinity: {}
   topologySpreadConstraints: []
   podAnnotations: {}
+  podLabels: {}
   # Makes the nodes reachable from other regions, each by a Service of the type LoadBalancer.
   external:
     # Node 1 gets the address node-1.DOMAIN:7000, which has to resolve to its load balancer in all regions.

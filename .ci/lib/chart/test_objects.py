@@ -1,14 +1,16 @@
 """Tests of the rendered objects."""
 
 import json
+import os
 import re
+import subprocess
 import tomllib
 
 import helm_python as helm
 import kubernetes_validate
 import yaml
 from releases import BUCKET, CHART, PAGE, REPOSITORY, SHARED_DIRECTORY
-from releases import containers, documented, gateway_toml, merged, of_kind, pod_templates, render, upgrade
+from releases import containers, documented, gateway_toml, merged, of_kind, pod_templates, render
 
 # The oldest supported version and the newest one with schemas.
 KUBERNETES = ["1.32", "1.37"]
@@ -23,6 +25,10 @@ EVERYTHING = {
         "upstream": [{"name": "quay", "url": "https://quay.io", "rules": [{"effect": "deny", "image": "test/**"}]}],
         "upstream_connection": [{"host": "quay.io", "http": "1.1", "client_certificate_groups": [2]}],
     },
+    "registries": [{"name": "ci", "upstreams": ["quay"]}],
+    "prune": True,
+    "machines": {"mirrors": ["docker.io"]},
+    "service": {"type": "NodePort", "clusterIP": "10.96.0.80", "nodePort": 30080},
     "certManager": True,
     "existingSecret": "existing",
     "filesSecret": "files",
@@ -74,7 +80,7 @@ def test_pods_follow_the_restricted_standard(_):
             pod = template["spec"]["securityContext"]
             assert pod["runAsNonRoot"] and pod["seccompProfile"] == {"type": "RuntimeDefault"}
             assert not template["spec"].keys() & {"hostNetwork", "hostPID", "hostIPC"}
-            assert all(v.keys() & {"secret", "configMap", "emptyDir", "persistentVolumeClaim"} for v in template["spec"]["volumes"])
+            assert all(v.keys() & {"secret", "configMap", "emptyDir", "persistentVolumeClaim"} for v in template["spec"].get("volumes", []))
             for container in containers(template):
                 expected = {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}
                 assert container["securityContext"] == expected, container["name"]
@@ -85,8 +91,8 @@ def test_mounts_and_ports_exist(_):
         objects = render(values)
         ports_by_labels = []
         for template in pod_templates(objects):
-            volumes = {v["name"] for v in template["spec"]["volumes"]} | {"data"}
-            assert all(m["name"] in volumes for c in containers(template) for m in c["volumeMounts"])
+            volumes = {v["name"] for v in template["spec"].get("volumes", [])} | {"data"}
+            assert all(m["name"] in volumes for c in containers(template) for m in c.get("volumeMounts", []))
             ports = {p["name"] for c in containers(template) for p in c.get("ports", [])}
             ports_by_labels.append((template["metadata"]["labels"], ports))
 
@@ -165,7 +171,7 @@ def test_affinity_spread_and_annotations_reach_their_pods(_):
     values = merged(BUCKET | PLACED, {"nodes": {"separateMachines": True, "affinity": {"podAntiAffinity": {required: [away]}}}})
     objects = render(values)
     gateways, nodes = objects["Deployment", "roadstead-gateway"]["spec"], objects["StatefulSet", "roadstead-node"]["spec"]
-    gateway, node, [job] = gateways["template"], nodes["template"], of_kind(objects, "Job")
+    gateway, node, job = gateways["template"], nodes["template"], of_kind(objects, "Job")[0]
     assert gateway["spec"]["affinity"] == values["gateways"]["affinity"]
     assert node["spec"]["affinity"] == {"podAntiAffinity": {required: [away, away | {"labelSelector": nodes["selector"]}]}}
     assert [c["labelSelector"] for c in gateway["spec"]["topologySpreadConstraints"]] == [gateways["selector"]] * 2
@@ -174,6 +180,37 @@ def test_affinity_spread_and_annotations_reach_their_pods(_):
     assert gateway["metadata"]["annotations"].pop("checksum/config")
     assert gateway["metadata"]["annotations"] == values["gateways"]["podAnnotations"]
     assert node["metadata"]["annotations"] == job["spec"]["template"]["metadata"]["annotations"] == values["nodes"]["podAnnotations"]
+
+
+def test_jobs_run_where_nodes_may_run(_):
+    machines = {"nodeSelector": {"pool": "a"}, "tolerations": [{"operator": "Exists"}], "priorityClassName": "high"}
+    machines["affinity"] = PLACED["gateways"]["affinity"]
+    jobs = of_kind(render(BUCKET | {"nodes": machines | {"separateMachines": True}}), "Job")
+    assert jobs and all(machines.items() <= job["spec"]["template"]["spec"].items() for job in jobs)
+
+
+def test_common_values_reach_all_objects_and_pods(_):
+    volume, mount, source = {"name": "extra", "emptyDir": {}}, {"name": "extra", "mountPath": "/extra"}, {"secretRef": {"name": "extra"}}
+    extras = {"extraVolumes": [volume], "extraVolumeMounts": [mount], "envFrom": [source], "podLabels": {"own": "label"}}
+    values = {"fullnameOverride": "cache", "nameOverride": "mirror", "commonLabels": {"team": "platform"}, "image": {"pullPolicy": "Always"}}
+    values |= {"podSecurityContext": {"runAsUser": None}, "securityContext": {"procMount": "Default"}, "gateways": extras, "nodes": extras}
+    objects = render(BUCKET | values)
+    for o in [*objects.values(), *pod_templates(objects)]:
+        assert {"team": "platform", "app.kubernetes.io/name": "mirror"}.items() <= o["metadata"]["labels"].items(), o
+    assert all(name.startswith("cache") for _, name in objects)
+    for template in pod_templates(objects):
+        assert "runAsUser" not in template["spec"]["securityContext"] and template["metadata"]["labels"]["own"] == "label"
+        assert all(c["imagePullPolicy"] == "Always" and "procMount" in c["securityContext"] for c in containers(template))
+    for workload in of_kind(objects, "Deployment", "StatefulSet"):
+        pod = workload["spec"]["template"]["spec"]
+        assert volume in pod["volumes"] and mount in pod["containers"][0]["volumeMounts"] and pod["containers"][0]["envFrom"] == [source]
+
+
+def test_gateways_get_the_label_of_aks_for_any_container_without_a_key(_):
+    azure = {"azure": {"account": "example", "container": "images"}}
+    for storage, is_labelled in [({}, False), ({"regions": {"us": azure}}, True)]:
+        gateways = render(merged(BUCKET, {"config": {"storage": storage}}))["Deployment", "roadstead-gateway"]
+        assert ("azure.workload.identity/use" in gateways["spec"]["template"]["metadata"]["labels"]) == is_labelled
 
 
 def test_policies_restrict_no_request_for_credentials(_):
@@ -192,7 +229,7 @@ def test_nodes_are_exposed_on_request_only(_):
 
 
 def test_a_release_without_nodes_has_only_objects_of_gateways(_):
-    assert {name for _, name in render(SECOND_REGION)} == {"roadstead", "roadstead-gateway"}
+    assert {name for _, name in render(SECOND_REGION)} == {"roadstead", "roadstead-gateway", "roadstead-test"}
     issued = render(SECOND_REGION | {"certificates": {}} | documented("issuer"))
     assert [o["metadata"]["name"] for o in of_kind(issued, "Certificate", "Issuer", "Secret")] == ["roadstead-gateway-tls"]
 
@@ -218,6 +255,10 @@ def test_wrong_values_are_refused_with_a_clear_message(_):
         (BUCKET | {"gateways": {"affinity": {"nodeAfinity": {}}}}, "'nodeAfinity' not allowed"),
         (BUCKET | {"certificates": {"issuerRef": {"name": "own"}}}, "set certManager to true"),
         (BUCKET | {"certificates": {"gatewaySecret": "own"}}, "set both"),
+        (BUCKET | {"service": {"nodePort": 30080}}, "set service.type"),
+        (BUCKET | {"machines": {"mirrors": ["ghcr.io"]}}, "Roadstead's own image"),
+        (BUCKET | {"machines": {"mirrors": ["docker.io"]}, "image": {"repository": "team/roadstead"}}, "Roadstead's own image"),
+        (BUCKET | {"restore": "newest"}, "create the Secret roadstead first"),
         (BUCKET | {"nodes": {"replicas": 0}}, "set join.nodes"),
         (merged(FIRST_REGION, {"nodes": {"external": {"sourceRanges": []}}}), "set nodes.external.sourceRanges"),
         (merged(FIRST_REGION, {"nodes": {"external": {"domain": ""}}}), "set nodes.external.domain"),
@@ -244,7 +285,27 @@ def test_settings_reach_the_gateways(_):
     # Helm has only floating-point numbers.
     assert isinstance(config["entries_per_group"], int)
     assert isinstance(config["upstream_connection"][0]["client_certificate_groups"][0], int)
-    assert config["upstream"][0]["rules"] == [{"effect": "deny", "image": "test/**"}]
+
+
+def test_the_default_registry_gets_the_upstreams_that_no_other_lists(_):
+    objects = render(merged(BUCKET, documented("declared")))
+    declared = tomllib.loads(objects["ConfigMap", "roadstead-declared"]["data"]["declared.toml"])
+    assert {registry["name"]: registry["upstreams"] for registry in declared["registry"]} == {"default": ["hub", "quay"], "team": ["private", "hub"]}
+    assert declared["upstream"] == documented("declared")["config"]["upstream"]
+    # The first start links all of these to the default registry.
+    assert [upstream["name"] for upstream in gateway_toml(objects)["upstream"]] == ["hub", "quay"]
+
+
+def test_sizes_are_those_of_the_program(directory):
+    for unit in ("B", "kB", "MB", "GB", "TB", "KiB", "MiB", "GiB", "TiB", "PB", "KB"):
+        check = [os.environ["ROADSTEAD_BIN"], "serve", "--min-free-space", f"1{unit}", "--check-config"]
+        is_accepted = subprocess.run(check, cwd=directory, capture_output=True).returncode == 0
+        try:
+            render(BUCKET | {"config": BUCKET["config"] | {"storage_budget": f"1{unit}"}})
+        except helm.HelmError:
+            assert not is_accepted, unit
+        else:
+            assert is_accepted, unit
 
 
 def test_the_examples_of_the_documentation_are_valid(_):
@@ -276,7 +337,7 @@ def test_config_has_the_keys_of_gateway_toml(_):
     # The chart sets these, or has a Secret instead.
     excluded = {"listen", "admin_listen", "data_dir", "tls_certificate", "tls_key", "metrics_token_file", "cluster_tls"}
     excluded |= {"nodes", "gateway_id", "peer_listen", "peer_address", "shared_directory", "insecure"}
-    excluded |= {"secret_key_file", "admin_token_file", "password_env", "secret_access_key_env", "account_key_env", "client_secret_env"}
+    excluded |= {"secret_key_file", "admin_token_file", "secret_access_key_env", "account_key_env", "client_secret_env"}
 
     def without_excluded(value):
         if isinstance(value, list):
@@ -293,25 +354,20 @@ def test_config_has_the_keys_of_gateway_toml(_):
 # ------------------------------------------------------------------------------------------------ secrets and upgrades
 
 
-def test_an_upgrade_keeps_secrets_and_certificates(_):
-    first = render(BUCKET)
-    second = upgrade(first, BUCKET)
-    for name in ("roadstead", "roadstead-node-tls", "roadstead-gateway-tls"):
-        assert first["Secret", name]["data"] == second["Secret", name]["data"], name
-    assert render(BUCKET)["Secret", "roadstead"]["data"] != first["Secret", "roadstead"]["data"]
-    assert first["Secret", "roadstead"]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
-    # Both certificates are replaced together, because they need the same authority.
-    del first["Secret", "roadstead-node-tls"]
-    third = upgrade(first, BUCKET)
-    authorities = {third["Secret", f"roadstead-{role}-tls"]["data"]["ca.crt"] for role in ("node", "gateway")}
-    assert len(authorities) == 1 and authorities != {first["Secret", "roadstead-gateway-tls"]["data"]["ca.crt"]}
+def test_the_manifest_has_no_secret_and_does_not_change_by_itself(_):
+    for values in [BUCKET, *ALL_VALUES]:
+        assert not of_kind(render(values), "Secret") and render(values) == render(values)
 
 
-def test_each_revision_has_a_job_of_its_own(_):
+def test_the_job_creates_no_secret_if_the_values_name_all(_):
+    verbs = lambda values: {verb for rule in render(values)["Role", "roadstead-members"]["rules"] for verb in rule["verbs"]}
+    assert "create" in verbs(BUCKET) and "create" not in verbs(EVERYTHING)
+
+
+def test_each_revision_has_jobs_of_its_own(_):
     # The specification of an existing Job cannot be changed.
-    first = render(BUCKET)
-    jobs = [first, *(upgrade(first, BUCKET, revision=revision) for revision in (2, 3))]
-    assert len({job["metadata"]["name"] for objects in jobs for job in of_kind(objects, "Job")}) == 3
+    first, second = ({job["metadata"]["name"] for job in of_kind(render(BUCKET, revision=n), "Job")} for n in (1, 2))
+    assert first and not first & second
 
 
 def test_an_upgrade_changes_no_immutable_field(_):
@@ -322,11 +378,9 @@ def test_an_upgrade_changes_no_immutable_field(_):
 
     claim = {"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}}
     nodes = {"selector": selector("node"), "serviceName": "roadstead-node", "podManagementPolicy": "Parallel", "volumeClaimTemplates": [claim]}
-    first = render(BUCKET)
     for values in (BUCKET, merged(FIRST_REGION, PLACED)):
-        objects = upgrade(first, values)
+        objects = render(values)
         assert objects["Deployment", "roadstead-gateway"]["spec"]["selector"] == selector("gateway")
         # Other ordinals would replace the nodes.
         assert (nodes | {"ordinals": {"start": 1}}).items() <= objects["StatefulSet", "roadstead-node"]["spec"].items()
         assert objects["Service", "roadstead-node"]["spec"]["clusterIP"] == "None"
-        assert all(objects[key] == o for key, o in first.items() if key[0] == "Secret")

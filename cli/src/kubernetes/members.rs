@@ -6,7 +6,7 @@ use std::net::ToSocketAddrs as _;
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::HostPort;
 use roadstead_rpc::Identity;
-use roadstead_rpc::pb::admin::v1::StatusResponse;
+use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 
 use super::flags::{Check, Member, Setup};
 use crate::cluster::call::{Admin, CallError};
@@ -32,6 +32,15 @@ pub(crate) enum CheckError {
     StillMembers { removals: Vec<String>, deletion: String },
     #[error("this change would stop nodes that may be members; if they are not, repeat it with --no-hooks")]
     Unknown(#[source] CallError),
+    #[error(
+        "the members cannot be found, because this pod resolves no names; repair that, or repeat the change with --no-hooks"
+    )]
+    NoDns,
+    #[error(
+        "node {0} does not answer, so the restart of another one would lose the quorum; first repair or replace it. If this change is \
+         the repair, or restarts no node, repeat it with --no-hooks"
+    )]
+    NoSpareVoter(u64),
 }
 
 /// Initializes the cluster if there is none, and adds the nodes that it lacks.
@@ -60,6 +69,9 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
     let Check { namespace, stateful_set, replicas, nodes, .. } = flags;
     // The name of a pod resolves while the pod exists, also if it is not ready.
     let pods: Vec<&Member> = nodes.iter().filter(|node| node.address.to_string().to_socket_addrs().is_ok()).collect();
+    if pods.is_empty() && ("kubernetes.default.svc", 443).to_socket_addrs().is_err() {
+        return Err(CheckError::NoDns);
+    }
     let addresses: Vec<HostPort> = pods.iter().map(|pod| pod.address.clone()).collect();
     let status = match find_cluster(identity.as_ref(), &addresses).await {
         Ok(Some((_, status))) => status,
@@ -77,10 +89,21 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
         let _ = write!(deletion, " data-{stateful_set}-{number}");
     }
     if removals.is_empty() {
-        Ok("No member is stopped.\n")
+        blocking_voter(&status).map_or(Ok("No member is stopped.\n"), |node| Err(CheckError::NoSpareVoter(node)))
     } else {
         Err(CheckError::StillMembers { removals, deletion })
     }
+}
+
+/// A voter that is down, if the cluster has a quorum and would lose it. Kubernetes first restarts the pod with the highest number,
+/// however the others are, and continues when that is ready.
+fn blocking_voter(status: &StatusResponse) -> Option<u64> {
+    let voters = || status.nodes.iter().filter(|node| node.voter);
+    let is_down = |node: &&NodeStatus| matches!(node.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped);
+    let down: Vec<u64> = voters().filter(is_down).map(|node| node.node).collect();
+    let first = voters().map(|node| node.node).max()?;
+    let has_no_spare = voters().count() - down.len() == voters().count() / 2 + 1;
+    down.first().copied().filter(|_| has_no_spare && !down.contains(&first))
 }
 
 /// The first node that is in a cluster. `None` only if all nodes say that they are in none: if one node has lost its volume while
@@ -99,4 +122,20 @@ async fn find_cluster(
         }
     }
     failure.map_or(Ok(None), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_that_is_down_blocks_a_change_unless_its_pod_is_restarted_first_or_the_quorum_is_lost() {
+        let blocking = |down: &[u64]| {
+            let role = |node| if down.contains(&node) { NodeRole::Unknown } else { NodeRole::Follower };
+            let nodes =
+                (1..=3).map(|node| NodeStatus { node, voter: true, role: role(node).into(), ..NodeStatus::default() });
+            blocking_voter(&StatusResponse { nodes: nodes.collect(), ..StatusResponse::default() })
+        };
+        assert_eq!([blocking(&[]), blocking(&[1]), blocking(&[3]), blocking(&[1, 2])], [None, Some(1), None, None]);
+    }
 }

@@ -1,9 +1,11 @@
 {{- define "roadstead.name" -}}
-{{- contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) | trunc 40 | trimSuffix "-" }}
+{{- $chart := .Values.nameOverride | default .Chart.Name }}
+{{- $name := contains $chart .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) }}
+{{- .Values.fullnameOverride | default $name | trunc 40 | trimSuffix "-" }}
 {{- end }}
 
 {{- define "roadstead.selector" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/name: {{ .Values.nameOverride | default .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
@@ -17,7 +19,27 @@ app.kubernetes.io/component: {{ last . }}
 {{ include "roadstead.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- /* Labels and annotations of a pod: (list . VALUES COMPONENT). */}}
+{{- define "roadstead.podMetadata" -}}
+{{- $values := index . 1 }}
+{{- $labels := include "roadstead.component" (list (first .) (last .)) | fromYaml -}}
+labels: {{- merge $labels ($values.podLabels | default dict) (first .).Values.commonLabels | toYaml | nindent 2 }}
+{{- with $values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- /* The specification of a Job cannot be changed, so each revision has its own: (list . PURPOSE). */}}
+{{- define "roadstead.jobName" -}}
+{{- with first . }}
+{{- include "roadstead.name" . }}-{{ last $ }}-{{ list .Release.Revision .Chart.Version .Values | toJson | sha256sum | trunc 8 }}
+{{- end }}
 {{- end }}
 
 {{- define "roadstead.secret" -}}
@@ -58,22 +80,24 @@ node-{{ last $ }}.{{ . }}:7000
 {{ $name }}-node-{{ last . }}.{{ $name }}-node.{{ (first .).Release.Namespace }}.svc:7000
 {{- end }}
 
+{{- define "roadstead.nodeVolume" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.nodes.volume.storageClassName }}
+storageClassName: {{ . }}
+{{- end }}
+resources: {requests: {storage: {{ .Values.nodes.volume.size }}}}
+{{- end }}
+
 {{- define "roadstead.anyAddress" -}}
 {{ .Values.ipv6 | ternary "[::]" "0.0.0.0" }}
 {{- end }}
 
-{{- /* The pod security standard `restricted`. */}}
-{{- define "roadstead.podSecurity" -}}
+{{- /* What all pods have in common. */}}
+{{- define "roadstead.pod" -}}
 automountServiceAccountToken: false
 # Variables for Services begin with ROADSTEAD_, as those of settings do.
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -82,24 +106,92 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
-{{- define "roadstead.containerSecurity" -}}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+{{- /* What all containers have in common. */}}
+{{- define "roadstead.container" -}}
+image: {{ include "roadstead.image" . }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end }}
 
-{{- /* Variables of `roadstead node` and `roadstead cluster`. */}}
-{{- define "roadstead.nodeCertificate" -}}
-- {name: ROADSTEAD_CLUSTER_CA, value: /etc/roadstead/cluster/ca.crt}
-- {name: ROADSTEAD_CLUSTER_CERTIFICATE, value: /etc/roadstead/cluster/tls.crt}
-- {name: ROADSTEAD_CLUSTER_KEY, value: /etc/roadstead/cluster/tls.key}
-- {name: ROADSTEAD_ADMIN_CA, value: /etc/roadstead/cluster/ca.crt}
-- {name: ROADSTEAD_ADMIN_CERTIFICATE, value: /etc/roadstead/cluster/tls.crt}
-- {name: ROADSTEAD_ADMIN_KEY, value: /etc/roadstead/cluster/tls.key}
+{{- define "roadstead.commandResources" -}}
+resources:
+  requests: {cpu: 10m, memory: 32Mi}
+  limits: {memory: 128Mi}
 {{- end }}
 
-{{- /* Where pods run: (list . VALUES COMPONENT). */}}
+{{- /* The address of the gateways for pods of the release. The certificate for clients does not name the Service. */}}
+{{- define "roadstead.url" -}}
+{{- if .Values.tlsSecret -}}
+{{ .Values.config.public_url | default (printf "https://%s" (required "set host to a name in the certificate of tlsSecret" .Values.host)) | trimSuffix "/" }}
+{{- else -}}
+http://{{ include "roadstead.name" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+{{- end }}
+
+{{- /* The certificate for clients, without its key. Pods of the release trust it, whichever authority has signed it. */}}
+{{- define "roadstead.trustVolume" -}}
+{{- with .Values.tlsSecret -}}
+- name: trust
+  secret: {secretName: {{ . }}, items: [{key: tls.crt, path: tls.crt}]}
+{{- end }}
+{{- end }}
+
+{{- /* Mounts for the files that `config` may name. */}}
+{{- define "roadstead.fileMounts" -}}
+{{- if .Values.filesSecret }}
+- {name: files, mountPath: /etc/roadstead/files, readOnly: true}
+{{- end }}
+{{- with .Values.gateways.extraVolumeMounts }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "roadstead.fileVolumes" -}}
+{{- with .Values.filesSecret }}
+- name: files
+  secret: {secretName: {{ . }}}
+{{- end }}
+{{- with .Values.gateways.extraVolumes }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- /* Variables of the values, as the end of the list `env`: VALUES. */}}
+{{- define "roadstead.variables" -}}
+{{- range $name, $value := .env }}
+  - {name: {{ $name }}, value: {{ quote $value }}}
+{{- end }}
+{{- with .envFrom }}
+envFrom: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- /* The label for which AKS gives a pod the identity of its ServiceAccount, if a bucket needs it. */}}
+{{- define "roadstead.identityLabels" -}}
+{{- $storage := .Values.config.storage | default dict }}
+{{- $labels := dict }}
+{{- range append (values ($storage.regions | default dict)) $storage }}
+  {{- if and .azure (not .azure.account_key_file) }}
+    {{- $_ := set $labels "azure.workload.identity/use" "true" }}
+  {{- end }}
+{{- end }}
+{{- toYaml $labels }}
+{{- end }}
+
+{{- /* The machines on which a pod may run: VALUES. Jobs get no affinity to pods, which is meant for the pods that they serve. */}}
+{{- define "roadstead.machines" -}}
+{{- $placement := pick . "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with (.affinity | default dict).nodeAffinity }}
+  {{- $_ := set $placement "affinity" (dict "nodeAffinity" .) }}
+{{- end }}
+{{- range $key, $value := $placement }}
+{{- with $value }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Where nodes and gateways run: (list . VALUES COMPONENT). */}}
 {{- define "roadstead.scheduling" -}}
 {{- $values := deepCopy (index . 1) }}
 {{- $selector := dict "matchLabels" (include "roadstead.component" (list (first .) (last .)) | fromYaml) }}
@@ -122,15 +214,7 @@ topologySpreadConstraints: {{- toYaml $constraints | nindent 2 }}
 {{- with $affinity }}
 affinity: {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with $values.nodeSelector }}
-nodeSelector: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with $values.tolerations }}
-tolerations: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with $values.priorityClassName }}
-priorityClassName: {{ . }}
-{{- end }}
+{{- include "roadstead.machines" (omit $values "affinity") }}
 {{- end }}
 
 {{- /* A duration such as `90s` or `2m`, in seconds. */}}
@@ -157,8 +241,56 @@ priorityClassName: {{ . }}
 {{- end }}
 {{- end }}
 
+{{- /* The file for `roadstead apply`. The registry `default` gets the upstreams that no registry lists. */}}
+{{- define "roadstead.declared" -}}
+{{- $upstreams := deepCopy (.Values.config.upstream | default list) }}
+{{- $registries := deepCopy .Values.registries }}
+{{- $default := dict }}
+{{- range $registries }}
+  {{- if and (eq .name "default") (eq (.group | default "default") "default") }}
+    {{- $default = . }}
+  {{- end }}
+{{- end }}
+{{- $listed := list }}
+{{- range $registries }}
+  {{- $listed = concat $listed (.upstreams | default list) }}
+{{- end }}
+{{- $unlisted := list }}
+{{- range $upstreams }}
+  {{- if and (eq (.group | default "default") "default") (not (has .name $listed)) }}
+    {{- $unlisted = append $unlisted .name }}
+  {{- end }}
+  {{- /* As at the first start. */}}
+  {{- if and $.Values.config.cache_validity (not .cache_validity) }}
+    {{- $_ := set . "cache_validity" $.Values.config.cache_validity }}
+  {{- end }}
+{{- end }}
+{{- if $unlisted }}
+  {{- if not $default }}
+    {{- $default = dict "name" "default" }}
+    {{- $registries = prepend $registries $default }}
+  {{- end }}
+  {{- $_ := set $default "upstreams" (concat ($default.upstreams | default list) $unlisted) }}
+{{- end }}
+{{- toJson (dict "upstream" $upstreams "registry" $registries) }}
+{{- end }}
+
 {{- define "roadstead.gatewayToml" -}}
 {{- $config := deepCopy .Values.config }}
+{{- /* The first start puts its upstreams into the registry `default`, so it must not get those of other registries. */}}
+{{- $first := list }}
+{{- range (include "roadstead.declared" . | fromJson).registry }}
+  {{- if and (eq .name "default") (eq (.group | default "default") "default") }}
+    {{- range $name := .upstreams }}
+      {{- range $config.upstream }}
+        {{- if and (kindIs "string" $name) (eq .name (toString $name)) (eq (.group | default "default") "default") }}
+          {{- $first = append $first . }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- $_ := set $config "upstream" $first }}
 {{- include "roadstead.integers" $config }}
 {{- $buckets := pick ($config.storage | default dict) "s3" "gcs" "azure" | len }}
 {{- if ne 1 (add $buckets (empty .Values.sharedDirectoryClaim | ternary 0 1) | int) }}

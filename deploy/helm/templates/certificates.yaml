@@ -1,3 +1,4 @@
+{{- /* Without cert-manager, the Job of members.yaml creates the certificates. */}}
 {{- $name := include "roadstead.name" . }}
 {{- /* Nodes may administer the cluster in any case. With the role `admin`, `roadstead cluster` works in their pods. */}}
 {{- $roles := dict
@@ -60,33 +61,6 @@ spec:
   issuerRef: {{ toJson $issuer }}
   {{- else }}
   issuerRef: {name: {{ $name }}-ca, kind: Issuer}
-  {{- end }}
-{{- end }}
-{{- else if not .Values.certificates.gatewaySecret }}
-{{- $existing := dict }}
-{{- range $role, $_ := $roles }}
-  {{- with (lookup "v1" "Secret" $.Release.Namespace (printf "%s-%s-tls" $name $role)).data }}
-    {{- $_ := set $existing $role . }}
-  {{- end }}
-{{- end }}
-{{- $ca := genCAWithKey $name 3650 (genPrivateKey "ecdsa") }}
-{{- range $role, $hosts := $roles }}
----
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ $name }}-{{ $role }}-tls
-  labels: {{- include "roadstead.labels" $ | nindent 4 }}
-type: kubernetes.io/tls
-data:
-  {{- /* Both Secrets or none, because they need the same authority. Its key is not stored. */}}
-  {{- if eq (len $existing) (len $roles) }}
-  {{- pick (get $existing $role) "ca.crt" "tls.crt" "tls.key" | toYaml | nindent 2 }}
-  {{- else }}
-  {{- $issued := genSignedCertWithKey $role nil $hosts 3650 $ca (genPrivateKey "ecdsa") }}
-  ca.crt: {{ $ca.Cert | b64enc }}
-  tls.crt: {{ $issued.Cert | b64enc }}
-  tls.key: {{ $issued.Key | b64enc }}
   {{- end }}
 {{- end }}
 {{- end }}

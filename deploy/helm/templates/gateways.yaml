@@ -1,12 +1,5 @@
 {{- $name := printf "%s-gateway" (include "roadstead.name" .) }}
 {{- $config := include "roadstead.gatewayToml" . }}
-{{- $storage := .Values.config.storage | default dict }}
-{{- $usesAzureIdentity := false }}
-{{- range append (values ($storage.regions | default dict)) $storage }}
-  {{- if and .azure (not .azure.account_key_file) }}
-    {{- $usesAzureIdentity = true }}
-  {{- end }}
-{{- end }}
 {{- $scheme := empty .Values.tlsSecret | ternary "HTTP" "HTTPS" }}
 apiVersion: v1
 kind: ConfigMap
@@ -39,27 +32,20 @@ spec:
       {{- include "roadstead.component" (list . "gateway") | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "roadstead.component" (list . "gateway") | nindent 8 }}
-        {{- if $usesAzureIdentity }}
-        azure.workload.identity/use: "true"
-        {{- end }}
-      annotations:
-        # Starts new pods when the configuration changes.
-        checksum/config: {{ sha256sum $config }}
-        {{- with .Values.gateways.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- /* The checksum starts new pods when the configuration changes. */}}
+      {{- $own := dict "podLabels" (include "roadstead.identityLabels" . | fromYaml) "podAnnotations" (dict "checksum/config" (sha256sum $config)) }}
+      {{- include "roadstead.podMetadata" (list . (merge $own .Values.gateways) "gateway") | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
-      {{- include "roadstead.podSecurity" . | nindent 6 }}
+      {{- include "roadstead.pod" . | nindent 6 }}
       {{- include "roadstead.scheduling" (list . .Values.gateways "gateway") | nindent 6 }}
       {{- $delay := include "roadstead.seconds" .Values.config.drain_delay }}
       # 20 s to hand over downloads and to store the audit log.
       terminationGracePeriodSeconds: {{ add $delay (include "roadstead.seconds" .Values.config.drain_timeout) 20 }}
       containers:
         - name: gateway
-          image: {{ include "roadstead.image" . }}
           args: [gateway, --config, /etc/roadstead/config/gateway.toml]
-          {{- include "roadstead.containerSecurity" . | nindent 10 }}
+          {{- include "roadstead.container" . | nindent 10 }}
           env:
             - name: ROADSTEAD_GATEWAY_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -70,9 +56,7 @@ spec:
               valueFrom: {secretKeyRef: {name: {{ include "roadstead.secret" . }}, key: secret-key}}
             - name: ROADSTEAD_ADMIN_TOKEN
               valueFrom: {secretKeyRef: {name: {{ include "roadstead.secret" . }}, key: admin-token}}
-            {{- range $name, $value := .Values.gateways.env }}
-            - {name: {{ $name }}, value: {{ quote $value }}}
-            {{- end }}
+          {{- include "roadstead.variables" .Values.gateways | nindent 10 }}
           ports:
             - {name: pulls, containerPort: 8080}
             - {name: peers, containerPort: 7100}
@@ -94,9 +78,7 @@ spec:
             {{- if .Values.tlsSecret }}
             - {name: tls, mountPath: /etc/roadstead/tls, readOnly: true}
             {{- end }}
-            {{- if .Values.filesSecret }}
-            - {name: files, mountPath: /etc/roadstead/files, readOnly: true}
-            {{- end }}
+            {{- include "roadstead.fileMounts" . | nindent 12 }}
             {{- if .Values.sharedDirectoryClaim }}
             - {name: blobs, mountPath: /blobs}
             {{- end }}
@@ -115,10 +97,7 @@ spec:
         - name: tls
           secret: {secretName: {{ . }}}
         {{- end }}
-        {{- with .Values.filesSecret }}
-        - name: files
-          secret: {secretName: {{ . }}}
-        {{- end }}
+        {{- include "roadstead.fileVolumes" . | nindent 8 }}
         {{- with .Values.sharedDirectoryClaim }}
         - name: blobs
           persistentVolumeClaim: {claimName: {{ . }}}
@@ -162,12 +141,18 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.clusterIP }}
+  clusterIP: {{ quote . }}
+  {{- end }}
   selector:
     {{- include "roadstead.component" (list . "gateway") | nindent 4 }}
   ports:
     - name: {{ lower $scheme }}
       port: {{ empty .Values.tlsSecret | ternary 80 443 }}
       targetPort: pulls
+      {{- with .Values.service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
       appProtocol: {{ lower $scheme }}
 {{- if .Values.networkPolicy.enabled }}
 ---

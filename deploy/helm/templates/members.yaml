@@ -1,62 +1,130 @@
-{{- /* Forms the cluster, and adds nodes when `nodes.replicas` grows. With `join`, adds the learner to the existing cluster. This is no
-hook: with `--wait`, Helm runs hooks only after the nodes are ready, and they are ready only in a cluster. */}}
+{{- /* After each installation, upgrade and rollback, a Job creates the missing Secrets, forms the cluster or adds nodes to it, and applies
+the declared registries. With `join`, it adds the learner to the existing cluster. This is no hook: with `--wait`, Helm runs hooks only after
+the nodes are ready, and they are ready only in a cluster. */}}
 {{- if .Values.nodes.replicas }}
 {{- $name := include "roadstead.name" . }}
+{{- $first := include "roadstead.firstNode" . | int }}
+{{- $numbers := untilStep $first (add $first .Values.nodes.replicas | int) 1 }}
+{{- $nodeSecret := include "roadstead.certificateSecret" (list . "node") }}
+{{- $gatewaySecret := include "roadstead.certificateSecret" (list . "gateway") }}
+{{- $args := list "kubernetes" "setup" "--stateful-set" (printf "%s-node" $name) "--node-certificate" $nodeSecret "--gateway-certificate" $gatewaySecret }}
+{{- $created := list }}
+{{- if not .Values.existingSecret }}
+  {{- $args = concat $args (list "--keys" $name) }}
+  {{- $created = list $name }}
+{{- end }}
+{{- if not (or .Values.certManager .Values.certificates.gatewaySecret) }}
+  {{- $args = concat $args (list "--authority" (printf "%s-authority" $name)) }}
+  {{- $created = concat $created (list (printf "%s-authority" $name) $gatewaySecret) }}
+{{- end }}
+{{- range .Values.join.nodes }}
+  {{- $args = concat $args (list "--node" .) }}
+{{- else }}
+  {{- range $numbers }}
+    {{- $args = concat $args (list "--node" (include "roadstead.nodeAddress" (list $ .))) }}
+  {{- end }}
+{{- end }}
+{{- $pods := list }}
+{{- range $numbers }}
+  {{- $args = concat $args (list "--member" (printf "%d=%s" . (include "roadstead.memberAddress" (list $ .)))) }}
+  {{- $pods = append $pods (printf "%s-node-%d" $name .) }}
+{{- end }}
+{{- if .Values.join.nodes }}
+  {{- $args = append $args "--learner" }}
+{{- end }}
+{{- $declared := include "roadstead.declared" . | fromJson }}
+{{- include "roadstead.integers" $declared }}
+{{- $applies := and (not .Values.join.nodes) (or $declared.registry $declared.upstream) }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}-members
+  labels: {{- include "roadstead.labels" . | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-members
+  labels: {{- include "roadstead.labels" . | nindent 4 }}
+rules:
+  - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: {{ append $created $nodeSecret | toJson }}}
+  {{- if $created }}
+  # Kubernetes cannot restrict this verb to names.
+  - {apiGroups: [""], resources: [secrets], verbs: [create]}
+  {{- end }}
+  - {apiGroups: [""], resources: [pods], verbs: [get, delete], resourceNames: {{ toJson $pods }}}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}-node]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-members
+  labels: {{- include "roadstead.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-members}
+subjects: [{kind: ServiceAccount, name: {{ $name }}-members, namespace: {{ quote .Release.Namespace }}}]
+{{- if $applies }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-declared
+  labels: {{- include "roadstead.labels" . | nindent 4 }}
+data:
+  declared.toml: | {{- toToml $declared | nindent 4 }}
+{{- end }}
+---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  # The specification of a Job cannot be changed, so each revision has its own.
-  name: {{ $name }}-members-{{ list .Release.Revision .Chart.Version .Values | toJson | sha256sum | trunc 8 }}
-  labels: {{- include "roadstead.labels" . | nindent 4 }}
+  name: {{ include "roadstead.jobName" (list . "members") }}
+  labels:
+    {{- include "roadstead.labels" . | nindent 4 }}
+    app.kubernetes.io/component: members
 spec:
-  # Until the nodes run, the commands fail and are repeated.
+  # `apply` fails, and is repeated, until a gateway is ready.
   backoffLimit: 30
   template:
     metadata:
-      labels:
-        {{- include "roadstead.component" (list . "members") | nindent 8 }}
-      {{- with .Values.nodes.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "roadstead.podMetadata" (list . .Values.nodes "members") | nindent 6 }}
     spec:
       restartPolicy: OnFailure
-      {{- include "roadstead.podSecurity" . | nindent 6 }}
-      {{- $commands := list }}
-      {{- if .Values.join.nodes }}
-        {{- $number := include "roadstead.firstNode" . }}
-        {{- $args := list "cluster" "add" "--learner" "--id" $number "--address" (include "roadstead.memberAddress" (list . $number)) }}
-        {{- $commands = list (dict "name" "add-learner" "args" $args) }}
-      {{- else }}
-        {{- /* If node 1 has lost its volume, the others prevent that it initialises a second cluster. */}}
-        {{- $init := list "cluster" "init" }}
-        {{- range $number := untilStep 2 (int (add1 .Values.nodes.replicas)) 1 }}
-          {{- $init = concat $init (list "--other" (include "roadstead.nodeAddress" (list $ $number))) }}
-          {{- $args := list "cluster" "add" "--id" (toString $number) "--address" (include "roadstead.memberAddress" (list $ $number)) }}
-          {{- $commands = append $commands (dict "name" (printf "add-%d" $number) "args" $args) }}
-        {{- end }}
-        {{- $commands = prepend $commands (dict "name" "init" "args" $init) }}
-      {{- end }}
-      {{- $commands = append $commands (dict "name" "status" "args" (list "cluster" "status")) }}
-      {{- range $index, $command := $commands }}
-      {{- if eq $command.name "status" }}
+      serviceAccountName: {{ $name }}-members
+      automountServiceAccountToken: true
+      {{- omit (include "roadstead.pod" . | fromYaml) "automountServiceAccountToken" | toYaml | nindent 6 }}
+      {{- include "roadstead.machines" .Values.nodes | nindent 6 }}
+      # The commands do not handle SIGTERM, and can be interrupted at any time.
+      terminationGracePeriodSeconds: 0
+      {{ $applies | empty | ternary "containers" "initContainers" }}:
+        - name: setup
+          args: {{ toJson $args }}
+          {{- include "roadstead.container" . | nindent 10 }}
+          {{- include "roadstead.commandResources" . | nindent 10 }}
+      {{- if $applies }}
       containers:
-      {{- else if eq $index 0 }}
-      initContainers:
-      {{- end }}
-        - name: {{ $command.name }}
-          image: {{ include "roadstead.image" $ }}
-          args: {{ toJson $command.args }}
-          {{- include "roadstead.containerSecurity" $ | nindent 10 }}
+        - name: apply
+          args: [apply, --file, /etc/roadstead/declared/declared.toml, --rotate-passwords{{ if .Values.prune }}, --prune, --yes{{ end }}]
+          {{- include "roadstead.container" . | nindent 10 }}
+          {{- include "roadstead.commandResources" . | nindent 10 }}
           env:
-            - {name: ROADSTEAD_NODE, value: {{ first $.Values.join.nodes | default (include "roadstead.nodeAddress" (list $ 1)) | quote }}}
-            {{- include "roadstead.nodeCertificate" $ | nindent 12 }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 128Mi}
+            - {name: ROADSTEAD_URL, value: {{ include "roadstead.url" . | quote }}}
+            - name: ROADSTEAD_TOKEN
+              valueFrom: {secretKeyRef: {name: {{ include "roadstead.secret" . }}, key: admin-token}}
+            {{- if .Values.tlsSecret }}
+            - {name: ROADSTEAD_CA, value: /etc/roadstead/trust/tls.crt}
+            {{- end }}
+            # `envFrom` is for the passwords of upstreams, and may also name their proxy.
+            - {name: NO_PROXY, value: "*"}
+          {{- include "roadstead.variables" (pick .Values.gateways "envFrom") | nindent 10 }}
           volumeMounts:
-            - {name: cluster, mountPath: /etc/roadstead/cluster, readOnly: true}
-      {{- end }}
+            - {name: declared, mountPath: /etc/roadstead/declared, readOnly: true}
+            {{- if .Values.tlsSecret }}
+            - {name: trust, mountPath: /etc/roadstead/trust, readOnly: true}
+            {{- end }}
+            {{- include "roadstead.fileMounts" . | nindent 12 }}
       volumes:
-        - name: cluster
-          secret: {secretName: {{ include "roadstead.certificateSecret" (list . "node") }}}
+        - name: declared
+          configMap: {name: {{ $name }}-declared}
+        {{- include "roadstead.trustVolume" . | nindent 8 }}
+        {{- include "roadstead.fileVolumes" . | nindent 8 }}
+      {{- end }}
 {{- end }}

@@ -45,7 +45,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {{- include "roadstead.labels" . | nindent 4 }}
+  labels:
+    {{- include "roadstead.labels" . | nindent 4 }}
+    app.kubernetes.io/component: node
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.nodes.replicas }}
@@ -58,20 +60,15 @@ spec:
       {{- include "roadstead.component" (list . "node") | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "roadstead.component" (list . "node") | nindent 8 }}
-      {{- with .Values.nodes.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "roadstead.podMetadata" (list . .Values.nodes "node") | nindent 6 }}
     spec:
-      {{- include "roadstead.podSecurity" . | nindent 6 }}
+      {{- include "roadstead.pod" . | nindent 6 }}
       {{- include "roadstead.scheduling" (list . .Values.nodes "node") | nindent 6 }}
       terminationGracePeriodSeconds: 60
       containers:
         - name: node
-          image: {{ include "roadstead.image" . }}
           args: [node]
-          {{- include "roadstead.containerSecurity" . | nindent 10 }}
+          {{- include "roadstead.container" . | nindent 10 }}
           env:
             - name: ROADSTEAD_NODE_ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
@@ -87,10 +84,13 @@ spec:
             - {name: ROADSTEAD_DATA_DIR, value: /data/node}
             - {name: ROADSTEAD_LOG_FORMAT, value: {{ .Values.config.log_format }}}
             - {name: ROADSTEAD_METRICS_TOKEN_FILE, value: /etc/roadstead/secret/metrics-token}
-            {{- include "roadstead.nodeCertificate" . | nindent 12 }}
-            {{- range $name, $value := .Values.nodes.env }}
-            - {name: {{ $name }}, value: {{ quote $value }}}
-            {{- end }}
+            - {name: ROADSTEAD_CLUSTER_CA, value: /etc/roadstead/cluster/ca.crt}
+            - {name: ROADSTEAD_CLUSTER_CERTIFICATE, value: /etc/roadstead/cluster/tls.crt}
+            - {name: ROADSTEAD_CLUSTER_KEY, value: /etc/roadstead/cluster/tls.key}
+            - {name: ROADSTEAD_ADMIN_CA, value: /etc/roadstead/cluster/ca.crt}
+            - {name: ROADSTEAD_ADMIN_CERTIFICATE, value: /etc/roadstead/cluster/tls.crt}
+            - {name: ROADSTEAD_ADMIN_KEY, value: /etc/roadstead/cluster/tls.key}
+          {{- include "roadstead.variables" .Values.nodes | nindent 10 }}
           ports:
             - {name: cluster, containerPort: 7000}
             - {name: node-admin, containerPort: 7001}
@@ -112,6 +112,7 @@ spec:
             - {name: data, mountPath: /data}
             - {name: cluster, mountPath: /etc/roadstead/cluster, readOnly: true}
             - {name: secret, mountPath: /etc/roadstead/secret, readOnly: true}
+            {{- with .Values.nodes.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: cluster
           secret: {secretName: {{ include "roadstead.certificateSecret" (list . "node") }}}
@@ -119,15 +120,11 @@ spec:
           secret:
             secretName: {{ include "roadstead.secret" . }}
             items: [{key: metrics-token, path: metrics-token}]
+        {{- with .Values.nodes.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:
         name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.nodes.volume.storageClassName }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources: {requests: {storage: {{ .Values.nodes.volume.size }}}}
+      spec: {{- include "roadstead.nodeVolume" . | nindent 8 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,5 +1,5 @@
 {{- /* Combinations of values that cannot work. values.schema.json checks single values. */}}
-{{- if not (and .Values.join .Values.nodes.external) }}
+{{- if not (and .Values.join .Values.nodes.external .Values.machines) }}
   {{- fail "the values of this version of the chart are missing: upgrade with --reset-then-reuse-values instead of --reuse-values" }}
 {{- end }}
 {{- $certificates := .Values.certificates }}
@@ -33,7 +33,19 @@
   {{- fail "set nodes.external.domain: without it, the nodes get no load balancers" }}
 {{- end }}
 
+{{- if and .Values.service.nodePort (eq .Values.service.type "ClusterIP") }}
+  {{- fail "set service.type to NodePort or LoadBalancer: service.nodePort requires it" }}
+{{- end }}
+
+{{- $registry := regexFind "^([^/]+[.:][^/]*|localhost)/" .Values.image.repository | trimSuffix "/" | default "docker.io" }}
+{{- if has $registry .Values.machines.mirrors }}
+  {{- fail (printf "machines.mirrors has %s, the registry of Roadstead's own image, so Roadstead could not start while it is down: remove it, or set image.repository to a copy in another registry" $registry) }}
+{{- end }}
+
 {{- if .Values.join.nodes }}
+  {{- if or .Values.registries .Values.prune .Values.restore }}
+    {{- fail "with join.nodes, remove registries, prune and restore: they belong to the first release" }}
+  {{- end }}
   {{- if gt $replicas 1 }}
     {{- fail "with join.nodes, set nodes.replicas to 0 (only gateways) or 1 (a learner): the voters belong to the first release" }}
   {{- end }}
@@ -51,4 +63,20 @@
   {{- end }}
 {{- else if not $replicas }}
   {{- fail "gateways need nodes: set join.nodes to those of an existing cluster, or nodes.replicas to 3" }}
+{{- end }}
+
+{{- /* Values that would abandon the running cluster. Only Helm itself can look that up. */}}
+{{- $name := include "roadstead.name" . }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+  {{- $labels := .spec.selector.matchLabels | default dict }}
+  {{- $isOwn := and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (hasPrefix "roadstead-" (dig "metadata" "labels" "helm.sh/chart" "" .)) }}
+  {{- if and $isOwn .status.readyReplicas }}
+    {{- if ne .metadata.name (printf "%s-node" $name) }}
+      {{- fail (printf "the nodes of this release are %s, and another name would start an empty cluster: restore nameOverride and fullnameOverride" .metadata.name) }}
+    {{- else if and $.Values.join.nodes (eq (dig "spec" "ordinals" "start" 0 . | int) 1) }}
+      {{- fail "this release has the voters, and join.nodes would remove them: check the context of kubectl and the file of values" }}
+    {{- else if not (or $.Values.existingSecret (lookup "v1" "Secret" $.Release.Namespace $name)) }}
+      {{- fail (printf "the cluster runs, and a new secret key could not read its passwords and backups: restore the Secret %s, or set existingSecret" $name) }}
+    {{- end }}
+  {{- end }}
 {{- end }}

@@ -1,0 +1,175 @@
+"""Tests on a real Kubernetes. Each has a release of its own."""
+
+import json
+import os
+import re
+
+from installed import BUCKET, KUBERNETES_DIR, MACHINE, UPSTREAM, Release, bucket_and_upstream, loop_of_pulls, pull, run, wait_until
+from releases import PAGE, documented, merged
+
+ONE_NODE = {"nodes": {"replicas": 1}}
+
+
+def create_token(release):
+    return release.roadstead("token", "create", "test", "--role", "reader")["token"]
+
+
+def add_host(address, name):
+    with open(KUBERNETES_DIR / "hosts", "a") as hosts:
+        hosts.write(f"{address} {name}\n")
+
+
+def test_no_pull_fails_in_an_upgrade_a_rollback_a_lost_leader_and_scaling(directory):
+    closed = {"name": "closed", "prefix": "no", "upstreams": ["hub"]}
+    values = {"registries": [{"name": "default", "upstreams": ["hub"]}, closed | {"rules": []}], "gateways": {"minReplicas": 2}}
+    with bucket_and_upstream(directory), Release(directory, values) as release:
+        # The first installation is wrong, and an upgrade corrects it.
+        release.with_values("install", {"image": {"repository": "localhost/mistyped"}})
+        release.kubectl("wait", "--for", "create", "pod/roadstead-node-1", "pod/roadstead-node-2", "pod/roadstead-node-3")
+        release.upgrade()
+        assert release.voters() == [1, 2, 3]
+        url, token = release.url(), create_token(release)
+        upstream_url = lambda: release.roadstead("upstream", "show", "hub")["url"]
+
+        with loop_of_pulls(url, token):
+            # All pods restart, an upstream moves and a rule is added.
+            add_host(MACHINE, "moved.example")
+            rules = {"registries": [closed | {"rules": [{"effect": "deny", "image": "**"}]}]}
+            moved = {"config": {"upstream": [UPSTREAM | {"url": "http://moved.example:5000"}]}}
+            release.upgrade(rules | moved | {"nodes": {"podAnnotations": {"version": "2"}}})
+            assert "moved.example" in upstream_url() and pull(url, token, "no").startswith("403")
+
+            admin_token = os.urandom(32).hex()
+            release.kubectl("patch", "secret", "roadstead", "--patch", json.dumps({"stringData": {"admin-token": admin_token}}))
+            release.helm("rollback", "2")
+            release.wait()
+            assert release.secret("admin-token") == admin_token
+            assert MACHINE in upstream_url() and pull(url, token, "no") is None
+
+            release.kubectl("delete", "pod", f"roadstead-node-{release.status()['leader']}")
+            release.wait()
+
+            release.upgrade({"nodes": {"replicas": 5}})
+            assert release.voters() == [1, 2, 3, 4, 5]
+            refusals = [release.with_values("upgrade", check=False), release.helm("rollback", "2", check=False)]
+            assert all(result.returncode and "still members" in result.stderr for result in refusals), refusals
+            *removals, deletion = re.findall(r"`(kubectl .*?)`", refusals[1].stderr)
+            for command in removals:
+                run(*command.split())
+            release.helm("rollback", "2")
+            run(*deletion.split())
+            assert release.voters() == [1, 2, 3]
+
+        # A node that has lost its volume founds no second cluster.
+        cluster = release.status()["cluster"]
+        release.kubectl("exec", "roadstead-node-2", "--", "roadstead", "cluster", "remove", "--id", "1")
+        release.kubectl("delete", "pvc/data-roadstead-node-1", "pod/roadstead-node-1")
+        release.upgrade()
+        assert release.status()["cluster"] == cluster and release.voters() == [1, 2, 3]
+
+
+def test_a_pod_without_a_secret_is_pulled_through_it(directory):
+    hosts = KUBERNETES_DIR / "certs.d"
+    values = merged(ONE_NODE | documented("machines"), {"machines": {"hostsDirectory": str(hosts)}})
+    with bucket_and_upstream(directory), Release(directory, values) as release:
+        release.upgrade()
+        wait_until((hosts / "docker.io/hosts.toml").exists, "containerd is configured")
+        release.follow_page("accounts", **release.access())
+        release.follow_page("audience")
+
+        run("kubectl", "create", "namespace", "builds")
+        run("kubectl", "--namespace", "builds", "wait", "--for", "create", "serviceaccount/default")
+        output = release.follow_page("pod", **release.access())
+        assert "library/busybox" in output, output
+        release.helm("test")
+
+        # No rule admits this namespace.
+        release.kubectl("run", "refused", "--image", "busybox:1.37", "--image-pull-policy", "Always")
+        wait_until(lambda: "401 Unauthorized" in release.kubectl("events", "--for", "pod/refused"), "the pull is refused")
+
+        release.helm("uninstall")
+        wait_until(lambda: not any(hosts.iterdir()), "containerd's configuration is removed")
+
+
+def test_rendering_twice_keeps_the_secrets_and_tls_works(directory):
+    values = ONE_NODE | {"host": "images.example.com", "tlsSecret": "certificate", "service": {"clusterIP": "10.96.0.80"}}
+    add_host("10.96.0.80", "images.example.com")
+    new_certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout".split()
+    run(*new_certificate, "ca.key", "-out", "ca.crt", "-subj", "/CN=authority", cwd=directory)
+    names = ["-subj", "/CN=images", "-addext", "subjectAltName=DNS:images.example.com", "-addext", "basicConstraints=CA:FALSE"]
+    run(*new_certificate, "tls.key", "-out", "tls.crt", "-CA", "ca.crt", "-CAkey", "ca.key", *names, cwd=directory)
+    with bucket_and_upstream(directory), Release(directory, values) as release:
+        release.kubectl("create", "secret", "tls", "certificate", "--cert", "tls.crt", "--key", "tls.key", cwd=directory)
+
+        def apply(values):
+            release.kubectl("delete", "job", "--selector", "app.kubernetes.io/component=members")
+            release.kubectl("apply", "--filename", "-", input=release.with_values("template", values, "--skip-tests").stdout)
+            release.wait()
+            return release.kubectl("get", "secrets", "--output", "jsonpath={.items[*].data}")
+
+        assert apply({}) == apply({"prune": True})
+
+
+def test_the_bucket_and_the_secret_key_restore_everything(directory):
+    with bucket_and_upstream(directory) as upstream, Release(directory, {"config": {"backup_interval": "5s"}}) as release:
+        release.upgrade()
+        release.roadstead("registry", "create", "by-hand")
+        token, key = create_token(release), release.secret("secret-key")
+        assert pull(release.url(), token) is None
+        backups = lambda: set((directory / "buckets/images/backups").glob("**/*"))
+        # The next backup may have begun before the pull was recorded.
+        for _ in range(2):
+            earlier = backups()
+            wait_until(lambda: backups() - earlier, "there is a new backup")
+        upstream.kill()
+
+        def restore():
+            release.follow_page("restore")
+            release.wait()
+            assert release.voters() == [1, 2, 3]
+            assert "by-hand" in [registry["name"] for registry in release.roadstead("registry", "list")]
+            assert pull(release.url(), token) is None
+
+        # Only the nodes are lost, and then everything.
+        restore()
+        assert "restore needs new volumes" in release.with_values("upgrade", {"restore": "newest"}, check=False).stderr
+        release.delete_namespace()
+        release.create_namespace()
+        release.follow_page("key", SECRET_KEY="7" * 64)
+        assert release.with_values("install", {"restore": "newest"}, check=False).returncode
+        assert "another secret key" in release.kubectl("logs", "job/roadstead-restore")
+        release.kubectl("delete", "secret", "roadstead")
+        release.follow_page("key", SECRET_KEY=key)
+        restore()
+
+
+def test_a_second_release_joins_as_a_region_with_a_learner(directory):
+    buckets = {"eu": {"s3": BUCKET}, "us": {"s3": BUCKET | {"bucket": "images-us"}}}
+
+    def region(name, other):
+        return {"config": {"cluster": {"region": name}, "storage": buckets[name] | {"regions": {other: buckets[other]}}}}
+
+    def install(release, number):
+        """The cluster IP of a node's Service stands in for its load balancer."""
+        release.with_values("install")
+        address = release.kubectl("get", "service", f"roadstead-node-{number}", "--output", "jsonpath={.spec.clusterIP}")
+        add_host(address, f"node-{number}.{release.values['nodes']['external']['domain']}")
+        release.wait()
+
+    first = region("eu", "us") | merged({"nodes": documented("eu")["nodes"]}, ONE_NODE)
+    second = {key: documented("us")[key] for key in ("existingSecret", "certificates", "join")} | documented("learner") | region("us", "eu")
+    with bucket_and_upstream(directory) as upstream, Release(directory, first) as eu, Release(directory, second, "us") as us:
+        install(eu, 1)
+        assert pull(eu.url(), token := create_token(eu)) is None
+        names, jq = re.search(r"get secret ([\w -]+) -o json \|\s+jq '(.*?)'", PAGE).groups()
+        us.kubectl("create", "--filename", "-", input=run("jq", jq, input=eu.kubectl("get", "secret", *names.split(), "-o", "json")).stdout)
+        install(us, 101)
+        assert {node["node"]: node["voter"] for node in eu.status()["nodes"]} == {1: True, 101: False}
+        upstream.kill()
+        assert pull(us.url(), token) is None
+
+        # Values that would abandon the first cluster.
+        assert "this release has the voters" in eu.with_values("upgrade", second, check=False).stderr
+        assert "would start an empty cluster" in eu.with_values("upgrade", {"fullnameOverride": "other"}, check=False).stderr
+        eu.kubectl("delete", "secret", "roadstead")
+        assert "restore the Secret roadstead" in eu.with_values("upgrade", check=False).stderr
