@@ -1,20 +1,23 @@
 """An instance of a launch template: a machine with systemd (../machine) that runs the user data, behind the rules of its security group."""
 
 import base64
+import fcntl
 import gzip
 import itertools
 import json
 import os
 import signal
 import stat
+import struct
 import subprocess
 import time
 from pathlib import Path
 
-from network import METADATA_SERVICE, ip, run
+from network import METADATA_SERVICE, in_background, ip, run
 
 MACHINE = Path(__file__).parent.parent / "machine"
 NUMBERS = itertools.count(10)
+TIOCGPTN, TIOCSPTLCK = 0x80045430, 0x40045431
 
 
 def wait_for(what, condition, seconds=120):
@@ -79,6 +82,24 @@ class Instance:
     def run(self, *command, **options):
         return run(*self.exec, *command, **options)
 
+    def record_console(self):
+        """Gives the machine a terminal as its console, and collects the output in `console`."""
+        master = os.open(self.root / "dev/pts/ptmx", os.O_RDWR | os.O_NOCTTY)
+        fcntl.ioctl(master, TIOCSPTLCK, bytes(4))
+        (number,) = struct.unpack("I", fcntl.ioctl(master, TIOCGPTN, bytes(4)))
+        (self.root / "dev/console").unlink(missing_ok=True)
+        (self.root / "dev/console").symlink_to(f"pts/{number}")
+        # Reading fails while no process has the terminal open.
+        os.open(self.root / f"dev/pts/{number}", os.O_RDWR | os.O_NOCTTY)
+        self.console = b""
+
+        def read():
+            while output := os.read(master, 65536):
+                self.console += output
+
+        in_background(read)
+        return self
+
     def run_user_data(self):
         (self.root / "tmp/user-data").write_text(self.user_data)
         self.run("bash", "/tmp/user-data")
@@ -103,11 +124,11 @@ class Instance:
         path.parent.mkdir(parents=True, exist_ok=True)
         os.mknod(path, stat.S_IFBLK | 0o600, os.fstat(device).st_rdev)
 
-    def terminate(self):
-        """Shuts the machine down, as EC2 does."""
+    def terminate(self, is_sudden=False):
+        """Shuts the machine down, as EC2 does, or ends it at once."""
         # systemd would wait 10 s for the reader of the journal, which is not its child.
         os.kill(int(run("pgrep", "-P", self.journal.pid)), signal.SIGKILL)
         self.journal.wait()
-        os.kill(self.pid, signal.SIGRTMIN + 4)
+        os.kill(self.pid, signal.SIGKILL if is_sudden else signal.SIGRTMIN + 4)
         self.process.wait(120)
         self.cloud.instances.remove(self)

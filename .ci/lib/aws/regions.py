@@ -4,57 +4,40 @@
 """
 
 import base64
-import contextlib
 import itertools
 import json
 import os
 import re
 import socket
 import subprocess
-import sys
 import time
-import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from checks import IS_LONG, WORK, check, equal
 from instances import Instance, wait_for
 from network import LOAD_BALANCER, UPSTREAM, Link, Region, ip, run
-from services import S3_CREDENTIALS, S3_SERVER, Cloud
+from services import ACCOUNT, S3_CREDENTIALS, S3_SERVER, Cloud
 from state import State
 
-WORK, IS_LONG = Path(sys.argv[1]), sys.argv[2:] == ["long"]
 HOSTNAME, ROUND_TRIP = os.environ["TF_VAR_hostname"], 0.08
-# Each image has other layers. The larger one is uploaded in parts.
-IMAGES = {"first": "100KiB,9MiB", "second": "100KiB,1MiB", "third": "100KiB", "cold-0": "100KiB", "cold-1": "100KiB"}
-STATE = State(WORK / "two-regions.json")
+# Each image has other layers. The larger one is uploaded in parts, and large enough for a redirect.
+IMAGES = {"first": "100KiB,17MiB", "second": "100KiB,1MiB", "third": "100KiB", "cold-0": "100KiB", "cold-1": "100KiB"}
+STATE = State(WORK / "two-regions.json", "first")
+METRICS_SECRET, METRICS_TOKEN = "arn:aws:secretsmanager:eu-central-1:111122223333:secret:monitoring/metrics-1", os.urandom(32).hex()
+REGISTRIES = "v4/groups/1/-/virtual_registries/container/registries"
 NUMBERS = itertools.count()
-counts = {True: 0, False: 0}
-
-
-@contextlib.contextmanager
-def check(title):
-    """A failed check ends the test, because the later ones build on it."""
-    begun, is_passed = time.monotonic(), False
-    try:
-        yield
-        is_passed = True
-    except Exception:
-        error = traceback.format_exc()
-    seconds = time.monotonic() - begun
-    print(f"   {'ok    ' if is_passed else 'FAILED'}  {title}" + (f" ({seconds:.0f} s)" if seconds >= 5 else ""), flush=True)
-    counts[is_passed] += 1
-    (WORK / "counts").write_text(f"{counts[True]} {counts[False]}\n")
-    if not is_passed:
-        sys.exit(error)
-
-
-def equal(expected, actual):
-    assert expected == actual, f"expected {expected}\nbut got  {actual}"
+processes = {}
 
 
 def start(name, *command):
     with open(WORK / "logs" / name, "a") as log:
-        return subprocess.Popen([str(word) for word in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        processes[name] = subprocess.Popen([str(word) for word in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+
+def kill(name):
+    processes[name].kill()
+    processes.pop(name).wait()
 
 
 def start_internet(regions):
@@ -73,8 +56,6 @@ def start_internet(regions):
     (tls / "server.pem").write_text(run(
         *request, "-subj", "/CN=server", "-keyout", "-", "-CA", tls / "ca.crt", "-CAkey", tls / "ca-key.pem", "-addext", "basicConstraints=CA:false",
         "-addext", "subjectAltName=" + ",".join(f"DNS:{name}" for name in names)))
-    (WORK / "hosts").write_text(f"127.0.0.1 localhost\n{UPSTREAM} registry-1.docker.io\n{LOAD_BALANCER} {HOSTNAME}\n")
-    run("mount", "--bind", WORK / "hosts", "/etc/hosts")
     wait_for("the upstream", lambda: "ready\n" in (WORK / "logs/upstream").read_text())
 
 
@@ -97,10 +78,10 @@ def curl(region):
     return (*region.exec, "curl", "--fail-with-body", "--silent", "--show-error", "--cacert", WORK / "tls/ca.crt")
 
 
-def pull(region, image):
+def pull(region, image, token=None):
     """Returns the digests of the configuration and the layers."""
     directory = WORK / f"pull-{next(NUMBERS)}"
-    run(*region.exec, "skopeo", "--insecure-policy", "copy", "--src-cert-dir", WORK / "tls", "--src-creds", f"admin:{cloud.secret('admin-token')}",
+    run(*region.exec, "skopeo", "--insecure-policy", "copy", "--src-cert-dir", WORK / "tls", "--src-creds", f"user:{token or cloud.secret('admin-token')}",
         f"docker://{HOSTNAME}/virtual_registries/container/1/library/{image}:1", f"dir:{directory}")
     manifest = json.loads((directory / "manifest.json").read_text())
     run("rm", "-r", directory)
@@ -127,7 +108,7 @@ def crossed_once(blobs):
 
 
 def change_configuration(region):
-    api(region, "v4/groups/1/-/virtual_registries/container/registries", "--json", json.dumps({"name": f"registry-{next(NUMBERS)}"}))
+    api(region, REGISTRIES, "--json", json.dumps({"name": f"registry-{next(NUMBERS)}"}))
 
 
 def status(number=2):
@@ -146,11 +127,35 @@ def successor(number):
 
 
 def replace_with_blank_volume(number):
-    (volume,) = (volume for volume, instance in cloud.attachments.items() if instance is nodes[number])
     nodes[number].terminate()
-    os.close(cloud.devices.pop(volume))
+    cloud.delete_volume(nodes[number])
     nodes[number] = successor(number).run_user_data().wait_for_report()
     wait_for("all members", lambda: is_complete(number))
+
+
+def lose(number):
+    nodes[number].terminate(is_sudden=True)
+    cloud.delete_volume(nodes[number])
+
+
+def wait_for_backup(region):
+    """The next backup may have begun already. The one after it has all earlier changes."""
+    (bucket,) = (WORK / "s3").glob(f"*-images-*-{region.name}")
+    for _ in range(2):
+        known = set(bucket.glob("backups/*"))
+        wait_for("a backup", lambda: set(bucket.glob("backups/*")) - known)
+
+
+def start_all(instances):
+    """Terraform starts them one after the other. This is faster, and no easier."""
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda instance: instance.run_user_data().wait_for_report(), instances))
+
+
+def is_denied(instance, expression):
+    """Evaluates an expression of the start-up script."""
+    script = f"import runpy; eval({expression!r}, runpy.run_path('/usr/local/sbin/roadstead-aws'))"
+    return "AccessDenied" in subprocess.run([*instance.exec, "python3", "-c", script], capture_output=True, text=True).stderr
 
 
 def certificate_of(instance, port):
@@ -163,6 +168,10 @@ with check("Terraform changes one node at a time, and the gateways after them"):
     stacks = sorted(STATE.all("aws_cloudformation_stack"), key=lambda stack: stack["name"])
     for earlier, later in [*itertools.pairwise(stacks), *((stacks[-1], group) for group in STATE.all("aws_autoscaling_group"))]:
         assert re.sub(r"\[.*?]", "", earlier["_address"]) in later["_after"], f"{later['name']} does not wait for {earlier['name']}"
+
+with check("a destroy begins with the deletion protection, also for the networks and the peering"):
+    guard = STATE.one("terraform_data", _address="module.cluster.terraform_data.deletion_protection")
+    equal(set(), {re.sub(r"\[.*?]", "", each["_address"]) for each in STATE.resources if each is not guard} - set(guard["_after"]))
 
 with check("the user data fits into 16 KiB"):
     assert max(len(base64.b64decode(template["user_data"])) for template in STATE.all("aws_launch_template")) <= 16384
@@ -179,6 +188,8 @@ with check("two regions, with 80 ms between them"):
     link = Link(europe, america, ROUND_TRIP)
     start_internet(regions)
     cloud = Cloud(STATE, WORK, regions)
+    (WORK / "hosts").write_text(f"{cloud.hosts}{LOAD_BALANCER} {HOSTNAME}\n")
+    run("mount", "--bind", WORK / "hosts", "/etc/hosts")
     with europe.entered():
         begun = time.monotonic()
         socket.create_connection((america.endpoint, 443), timeout=30).close()
@@ -203,14 +214,23 @@ with check("node 1 creates the cluster and its secrets"):
     cluster_id = status(1)["cluster"]
     equal(4, len(cloud.secrets))
 
+with check("a gateway that cannot start writes the reason to the console"):
+    cloud.operator_secrets[METRICS_SECRET] = "short"
+    gateways[0].record_console().run_user_data()
+    wait_for("the reason", lambda: b"secret_metrics, does not contain a random token" in gateways[0].console)
+    cloud.operator_secrets[METRICS_SECRET] = METRICS_TOKEN
+    gateways[0].run("systemctl", "restart", "roadstead-aws")
+
 with check("the other nodes join it, one of them as a learner, and the gateways become ready"):
-    # Terraform starts them one after the other. This is faster, and no easier.
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda instance: instance.run_user_data().wait_for_report(), instances[1:]))
+    start_all(instances[1:])
     assert is_complete(), status()
     for region in regions:
         start_load_balancer(region, [gateway for gateway in gateways if gateway.region is region])
     equal(sorted((each.id, each.region.name) for each in gateways), sorted((each["gateway"], each["region"]) for each in status()["gateways"]))
+
+with check("a gateway has the secret of `gateway_secrets`, also from another region"):
+    request = ("curl", "--silent", "--insecure", "--output", "/dev/null", "--write-out", "%{http_code}", "https://127.0.0.1:8081/metrics")
+    equal(["401", "200"], [gateways[-1].run(*request, "--oauth2-bearer", token) for token in ("other", METRICS_TOKEN)])
 
 for image, (source, target) in (("first", regions), ("second", reversed(regions))):
     with check(f"skopeo pulls in {source.name} and then in {target.name}: each layer leaves the upstream once"):
@@ -218,6 +238,11 @@ for image, (source, target) in (("first", regions), ("second", reversed(regions)
         wait_until_recorded(source, image)
         pull(target, image)
         crossed_once(blobs)
+
+with check("only the clients of `redirect_cidrs` download a large layer from S3"):
+    pull(europe, "first")
+    wait_for("the redirect", lambda: pull(america, "first") and cloud.signed_downloads)
+    equal({america.name}, set(cloud.signed_downloads))
 
 with check("without the link, both regions serve cached and new images, and those that only the other one has"):
     pull(europe, "third")
@@ -234,7 +259,6 @@ with check("with the link, the second region changes the configuration again"):
     change_configuration(america)
 
 with check("a new instance of node 1 waits for the volume, and takes the place of the old one"):
-    secrets = {name: cloud.secret(name) for name in ("authority", "secret-key", "admin-token")}
     new = successor(1).run_user_data()
     wait_for("the refusal", lambda: "VolumeInUse" in new.log())
     nodes[1].run("touch", "/var/lib/private/roadstead/mark")
@@ -242,11 +266,6 @@ with check("a new instance of node 1 waits for the volume, and takes the place o
     nodes[1] = new.wait_for_report()
     new.run("test", "-e", "/var/lib/private/roadstead/mark")
     assert is_complete(1), status(1)
-
-with check("with a blank volume, node 1 joins the cluster and creates no second one"):
-    replace_with_blank_volume(1)
-    equal([1, 2, 3, 4], sorted(node["node"] for node in status(1)["nodes"]))
-    equal(secrets, {name: cloud.secret(name) for name in secrets})
 
 with check("the daily job renews the certificates of a node and of a gateway without a restart"):
     for instance, port in ((nodes[2], 7000), (gateways[-1], 7100)):
@@ -285,7 +304,56 @@ with check("a gateway takes no file name from a secret"):
     cloud.secrets[arn] = json.dumps(json.loads(cloud.secrets[arn]) | {"../planted": "text"})
     gateways[-1].run("bash", "-ec", "/usr/local/sbin/roadstead-aws renew; test ! -e /run/planted")
 
-with check("the IAM policies allowed every call, and refuse the key of the authority to a gateway"):
+with check("the IAM policies allowed every call. They refuse the key of the authority to a gateway, and the secret key and the bucket to a node"):
     equal([], cloud.denied)
-    script = "import runpy; runpy.run_path('/usr/local/sbin/roadstead-aws')['read_secret']('authority')"
-    assert "AccessDenied" in subprocess.run([*gateways[-1].exec, "python3", "-c", script], capture_output=True, text=True).stderr
+    assert is_denied(gateways[-1], "read_secret('authority')")
+    assert is_denied(nodes[1], "read_secret('secret-key')")
+    assert is_denied(nodes[1], f"aws('s3').list_objects_v2(Bucket='roadstead-images-{ACCOUNT}-{europe.name}')")
+    cloud.denied.clear()
+
+with check("all instances, volumes and secrets are lost but the secret key, and the upstream is down"):
+    token = api(europe, "v1/tokens", "--json", json.dumps({"name": "job", "group_id": 1, "role": "reader"}))["token"]
+    registries = api(europe, REGISTRIES)
+    wait_for_backup(europe)
+    for gateway in (each for each in gateways if each in cloud.instances):
+        gateway.terminate(is_sudden=True)
+    for number in nodes:
+        lose(number)
+    cloud.secrets = {arn: value for arn, value in cloud.secrets.items() if "/secret-key-" in arn}
+    kill("upstream")
+    kill(f"haproxy-{europe.name}")
+
+with check("with `restore`, new instances have the configuration, accept the token, and serve the cached images"):
+    cloud.state = State(WORK / "two-regions.json", "restore")
+    nodes = {number: successor(number) for number in nodes}
+    gateway = Instance(cloud, europe, gateways[0].group)
+    start_all([*nodes.values(), gateway])
+    cluster_id = status()["cluster"]
+    assert is_complete(), status()
+    start_load_balancer(europe, [gateway])
+    equal(registries, api(europe, REGISTRIES))
+    for image in ("first", "third"):
+        pull(europe, image, token)
+    equal([], cloud.denied)
+
+with check("with a blank volume, node 1 joins the cluster and creates no second one, even if `restore` is still set"):
+    secrets = {name: cloud.secret(name) for name in ("authority", "secret-key", "admin-token")}
+    replace_with_blank_volume(1)
+    equal([1, 2, 3, 4], sorted(node["node"] for node in status(1)["nodes"]))
+    equal(secrets, {name: cloud.secret(name) for name in secrets})
+
+if IS_LONG:
+    with check("a restore works while the leader, a learner and a gateway of the previous cluster still run"):
+        wait_for_backup(europe)
+        leader = status()["leader"]
+        lose(1)
+        lose({2: 3, 3: 2}[leader])
+        for number in nodes:
+            if nodes[number] in cloud.instances:
+                lose(number)
+            nodes[number] = successor(number).run_user_data().wait_for_report()
+        previous, cluster_id = cluster_id, status()["cluster"]
+        assert cluster_id != previous and is_complete(), status()
+        wait_for("the gateway", lambda: status()["gateways"])
+        change_configuration(europe)
+        pull(europe, "first", token)

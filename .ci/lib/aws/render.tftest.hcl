@@ -1,4 +1,4 @@
-# Applies an example with the schema and the validations of the real provider, but without AWS. Terraform invents the other computed values.
+# Applies the example for two regions with the schema and the validations of the real provider, but without AWS. Terraform invents the other computed values.
 
 mock_provider "aws" {
   mock_data "aws_caller_identity" {
@@ -52,4 +52,15 @@ override_resource {
   values = { arn = "arn:aws:secretsmanager:eu-central-1:111122223333:secret:roadstead/admin-token-1" }
 }
 
-run "render" {}
+# The test ends with a destroy.
+variables {
+  deletion_protection = false
+}
+
+run "first" {}
+
+run "restore" {
+  variables {
+    restore = "newest"
+  }
+}

@@ -35,7 +35,7 @@ class Cloud:
     def __init__(self, state, work, regions):
         self.state, self.work = state, work
         self.instances, self.secrets, self.devices, self.attachments, self.denied = [], {}, {}, {}, []
-        self.package_suffix = b""
+        self.package_suffix, self.operator_secrets, self.signed_downloads = b"", {}, []
         self.authorities = (work / "tls/ca.crt").read_text() + (work / "upstream/ca.pem").read_text()
         self.hosts = f"127.0.0.1 localhost\n{UPSTREAM} registry-1.docker.io\n"
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -62,6 +62,10 @@ class Cloud:
             run("losetup", "--detach", path)
         return self.devices[volume]
 
+    def delete_volume(self, instance):
+        (volume,) = (volume for volume, user in self.attachments.items() if user is instance)
+        os.close(self.devices.pop(volume))
+
     def secret(self, name):
         return next(value for arn, value in self.secrets.items() if f"/{name}-" in arn)
 
@@ -80,7 +84,13 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self):
         self.cloud, self.region = self.server.cloud, self.server.region.name
-        self.instance = next(each for each in self.cloud.instances if self.client_address[0] in each.addresses)
+        # A signed URL has the permissions of the instance that has signed it.
+        if signer := re.search("X-Amz-Credential=ASIA(i-[0-9]+)", self.path):
+            self.instance = next(each for each in self.cloud.instances if each.id == signer[1])
+            if self.client_address[0] not in self.instance.addresses:
+                self.cloud.signed_downloads.append(self.region)
+        else:
+            self.instance = next(each for each in self.cloud.instances if self.client_address[0] in each.addresses)
         self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         host = self.headers["Host"]
         service = "metadata" if host == METADATA_SERVICE else host.split(".")[-4]
@@ -121,7 +131,7 @@ class Handler(BaseHTTPRequestHandler):
         if self.headers["X-aws-ec2-metadata-token"] != "token":
             return 401, ""
         instance, interface = self.instance, f"network/interfaces/macs/{self.instance.mac}"
-        credentials = {"AccessKeyId": "ASIA", "SecretAccessKey": "secret", "Token": "session", "Expiration": "2099-01-01T00:00:00Z"}
+        credentials = {"AccessKeyId": f"ASIA{instance.id}", "SecretAccessKey": "secret", "Token": "session", "Expiration": "2099-01-01T00:00:00Z"}
         return {
             "instance-id": instance.id,
             "local-ipv4": instance.addresses[0],
@@ -135,6 +145,8 @@ class Handler(BaseHTTPRequestHandler):
     def secretsmanager(self):
         action, request = self.headers["X-Amz-Target"].split(".")[1], json.loads(self.body)
         self.authorize(f"secretsmanager:{action}", request["SecretId"])
+        if request["SecretId"] in self.cloud.operator_secrets and f":{self.region}:" in request["SecretId"]:
+            return json.dumps({"SecretString": self.cloud.operator_secrets[request["SecretId"]]})
         for secret in self.cloud.state.all("aws_secretsmanager_secret"):
             regions = [secret["region"], *(replica["region"] for replica in secret["replica"] if action != "PutSecretValue")]
             if self.region in regions and request["SecretId"] == secret["arn"].replace(secret["region"], self.region):

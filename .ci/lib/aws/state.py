@@ -4,13 +4,15 @@ import json
 
 
 class State:
-    def __init__(self, path):
+    def __init__(self, path, run):
         events = (json.loads(line) for line in path.read_text().splitlines())
-        self.resources = list(self.walk(next(event for event in events if event["type"] == "test_state")["test_state"]["root_module"]))
+        (state,) = (event["test_state"] for event in events if event["type"] == "test_state" and event["@testrun"] == run)
+        self.resources = list(self.walk(state["root_module"]))
 
     def walk(self, module):
         for resource in module.get("resources", []):
-            yield resource["values"] | {"_type": resource["type"], "_address": resource["address"], "_after": resource.get("depends_on", [])}
+            if resource["mode"] == "managed":
+                yield resource["values"] | {"_type": resource["type"], "_address": resource["address"], "_after": resource.get("depends_on", [])}
         for child in module.get("child_modules", []):
             yield from self.walk(child)
 

@@ -1,4 +1,4 @@
-# A cluster in one region. docs/operators/aws.md has the steps and the monthly cost.
+# A cluster in the existing VPC of its clients. docs/operators/aws.md has the steps and the monthly cost.
 
 terraform {
   required_version = ">= 1.9"
@@ -8,26 +8,28 @@ terraform {
 }
 
 provider "aws" {
-  region = "eu-central-1"
+  region = var.region
 }
 
-# The latest image. When Ubuntu publishes a new one, the next apply replaces the instances one at a time.
-data "aws_ssm_parameter" "ubuntu" {
-  name = "/aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id"
+data "aws_subnet" "this" {
+  count = length(var.subnets)
+  id    = var.subnets[count.index].id
 }
 
-module "network" {
-  source = "../../modules/network"
-  region = "eu-central-1"
-  zones  = ["eu-central-1a", "eu-central-1b", "eu-central-1c"]
-  cidr   = "10.80.0.0/16"
+data "aws_vpc" "this" {
+  id = data.aws_subnet.this[0].vpc_id
+}
+
+locals {
+  # With the secondary networks, in which EKS often has its pods.
+  vpc_cidrs = [for network in data.aws_vpc.this.cidr_block_associations : network.cidr_block if network.state == "associated"]
 }
 
 module "certificate" {
   source         = "../../modules/certificate"
   hostname       = var.hostname
   public_zone_id = var.public_zone_id
-  regions        = ["eu-central-1"]
+  regions        = [var.region]
 }
 
 module "cluster" {
@@ -35,13 +37,19 @@ module "cluster" {
   hostname            = var.hostname
   package             = var.package
   deletion_protection = var.deletion_protection
+  restore             = var.restore
+  client_cidrs        = local.vpc_cidrs
+  redirect_cidrs      = local.vpc_cidrs
 
   regions = {
-    eu-central-1 = {
+    (var.region) = {
       first_node      = 1
-      network         = module.network.network
-      certificate_arn = module.certificate.arns["eu-central-1"]
-      image_id        = data.aws_ssm_parameter.ubuntu.insecure_value
+      certificate_arn = module.certificate.arns[var.region]
+      network = {
+        vpc_id  = data.aws_vpc.this.id
+        cidr    = data.aws_vpc.this.cidr_block
+        subnets = [for index, subnet in var.subnets : merge(subnet, { zone = data.aws_subnet.this[index].availability_zone })]
+      }
     }
   }
 }

@@ -1,3 +1,13 @@
+variable "region" {
+  description = "AWS region of the clients."
+  type        = string
+}
+
+variable "subnets" {
+  description = "Three private subnets of the clients' VPC in different zones, each with an unused address for a node. They need a route to the internet and an S3 gateway endpoint."
+  type        = list(object({ id = string, node_address = string }))
+}
+
 variable "hostname" {
   description = "Name from which clients pull, such as images.example.com."
   type        = string
@@ -17,4 +27,10 @@ variable "deletion_protection" {
   description = "Apply `false` before you destroy the cluster."
   type        = bool
   default     = true
+}
+
+variable "restore" {
+  description = "`newest` or the name of a backup, for the apply that restores the cluster."
+  type        = string
+  default     = null
 }

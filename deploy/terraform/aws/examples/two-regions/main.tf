@@ -1,4 +1,4 @@
-# One cluster in two regions. It extends ../one-region, and can be applied to its state. docs/operators/aws.md has the monthly cost.
+# One cluster in two regions, with a new VPC in each. docs/operators/aws.md has the monthly cost.
 
 terraform {
   required_version = ">= 1.9"
@@ -9,13 +9,6 @@ terraform {
 
 provider "aws" {
   region = "eu-central-1"
-}
-
-# The latest image. When Ubuntu publishes a new one, the next apply replaces the instances one at a time.
-data "aws_ssm_parameter" "ubuntu" {
-  for_each = toset(["eu-central-1", "us-east-2"])
-  region   = each.key
-  name     = "/aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id"
 }
 
 module "network" {
@@ -50,19 +43,18 @@ module "cluster" {
   hostname            = var.hostname
   package             = var.package
   deletion_protection = var.deletion_protection
+  restore             = var.restore
 
   regions = {
     eu-central-1 = {
       first_node      = 1
       network         = module.network.network
       certificate_arn = module.certificate.arns["eu-central-1"]
-      image_id        = data.aws_ssm_parameter.ubuntu["eu-central-1"].insecure_value
     }
     us-east-2 = {
       first_node      = 4
-      network         = module.second_network.network
+      network         = module.peering.accepter
       certificate_arn = module.certificate.arns["us-east-2"]
-      image_id        = data.aws_ssm_parameter.ubuntu["us-east-2"].insecure_value
     }
   }
 }

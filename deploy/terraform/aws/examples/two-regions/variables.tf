@@ -18,3 +18,9 @@ variable "deletion_protection" {
   type        = bool
   default     = true
 }
+
+variable "restore" {
+  description = "`newest` or the name of a backup, for the apply that restores the cluster."
+  type        = string
+  default     = null
+}

@@ -10,9 +10,10 @@ resource "aws_lb" "this" {
   security_groups            = [aws_security_group.load_balancer[each.key].id]
   enable_deletion_protection = var.deletion_protection
 
-  # Pulls stay in the zone of the client while it has a healthy gateway, because AWS charges for traffic between zones.
+  # A client connects to the load balancer in its own zone, because AWS charges for traffic between zones. Without cross-zone load
+  # balancing, clients that are all in one zone would then use a third of the gateways.
   dns_record_client_routing_policy = "availability_zone_affinity"
-  enable_cross_zone_load_balancing = false
+  enable_cross_zone_load_balancing = var.cross_zone_load_balancing
 
   depends_on = [aws_ec2_subnet_cidr_reservation.node]
 }

@@ -19,13 +19,30 @@ locals {
     partition    = data.aws_partition.this.partition
     account      = data.aws_caller_identity.this.account_id
     tags         = data.aws_default_tags.this.tags
-    image_id     = region.image_id
+    boundary_arn = var.permissions_boundary_arn
+    image_id     = region.image_id != null ? region.image_id : terraform_data.image[name].input
     package      = module.storage[name].package
     key_arn      = module.storage[name].key_arn
     all_key_arns = [for storage in module.storage : storage.key_arn]
     # The ARN of a replica only differs in the region.
     secrets = { for key, secret in aws_secretsmanager_secret.this : key => replace(secret.arn, ":${local.primary}:", ":${name}:") }
   } }
+}
+
+data "aws_ssm_parameter" "ubuntu" {
+  for_each = { for name, region in var.regions : name => region if region.image_id == null }
+  region   = each.key
+  name     = "/aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id"
+}
+
+# Keeps the AMI of the first apply, because another one replaces all instances. `terraform apply -replace` takes the latest one.
+resource "terraform_data" "image" {
+  for_each = data.aws_ssm_parameter.ubuntu
+  input    = each.value.insecure_value
+
+  lifecycle {
+    ignore_changes = [input]
+  }
 }
 
 module "storage" {
@@ -83,6 +100,7 @@ module "node_1" {
   security_group_id = aws_security_group.node[local.primary].id
   size              = var.nodes
   voters            = local.voters
+  restore           = var.restore == null ? null : { backup = var.restore, bucket = module.storage[local.primary].bucket }
   depends_on        = [aws_ec2_subnet_cidr_reservation.node, aws_vpc_security_group_ingress_rule.this, aws_vpc_security_group_egress_rule.this]
 }
 
@@ -137,6 +155,8 @@ module "gateways" {
   storage_budget    = var.storage_budget
   size              = var.gateways
   environment       = var.gateway_environment
+  secrets           = var.gateway_secrets
+  redirect_cidrs    = var.redirect_cidrs
   # Nodes are upgraded first. Targets have a health status only after the listener exists.
   depends_on = [module.node_3, module.learner, aws_lb_listener.this]
 }

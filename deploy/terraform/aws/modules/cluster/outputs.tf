@@ -24,3 +24,16 @@ output "regions" {
     gateway_security_group_id = aws_security_group.gateway[name].id
   } }
 }
+
+output "gateway_roles" {
+  description = "`name` and `arn` of the IAM role of the gateways, by region. Attach further policies to it, such as one for ECR."
+  value       = { for name, gateways in module.gateways : name => gateways.role }
+}
+
+output "node_roles" {
+  description = "`name` and `arn` of the IAM role of each node, by its number."
+  value = merge(
+    { 1 = module.node_1.role, 2 = module.node_2.role, 3 = module.node_3.role },
+    { for name, learner in module.learner : var.regions[name].first_node => learner.role },
+  )
+}

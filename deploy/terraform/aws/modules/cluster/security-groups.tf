@@ -27,6 +27,10 @@ resource "aws_security_group" "node" {
 locals {
   groups = { load_balancer = aws_security_group.load_balancer, gateway = aws_security_group.gateway, node = aws_security_group.node }
 
+  node_addresses = merge([for name, subnets in local.node_subnets : {
+    for index, subnet in subnets : var.regions[name].first_node + index => subnet.node_address
+  }]...)
+
   # A rule of `group` allows a TCP `port` for another group of the region (`peer`), or for a network (`cidr`).
   ingress = { for name, region in var.regions : name => merge(
     {
@@ -52,8 +56,9 @@ locals {
       "apt of gateways"             = { group = "gateway", port = 80, cidr = "0.0.0.0/0" }
       "apt of nodes"                = { group = "node", port = 80, cidr = "0.0.0.0/0" }
     },
-    { for name, region in var.regions : "gateways to nodes in ${name}" => { group = "gateway", port = 7000, cidr = region.network.cidr } },
-    { for name, region in var.regions : "nodes to nodes in ${name}" => { group = "node", port = 7000, cidr = region.network.cidr } },
+    # By address, because the subnets may be in a secondary network of the VPC.
+    { for number, address in local.node_addresses : "gateways to node ${number}" => { group = "gateway", port = 7000, cidr = "${address}/32" } },
+    { for number, address in local.node_addresses : "nodes to node ${number}" => { group = "node", port = 7000, cidr = "${address}/32" } },
   )
 }
 

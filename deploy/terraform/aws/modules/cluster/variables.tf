@@ -20,7 +20,7 @@ variable "hostname" {
 }
 
 variable "package" {
-  description = "Path of the Debian package of Roadstead. Another file upgrades the cluster."
+  description = "Path of the Debian package of Roadstead. A file with another content upgrades the cluster."
   type        = string
 
   validation {
@@ -38,7 +38,8 @@ variable "regions" {
     network          The output of the module `network`, or a VPC with three private subnets in different zones. `node_address` is an
                      unused address of the subnet.
     certificate_arn  A certificate for `hostname` in AWS Certificate Manager of that region.
-    image_id         An AMI of Ubuntu 24.04 or later, for the architecture of the package.
+    image_id         An AMI of Ubuntu 24.04 or later, for the architecture of the package. Default: the latest Ubuntu 24.04 for amd64
+                     at the time of the first apply.
   TEXT
   type = map(object({
     first_node = number
@@ -48,7 +49,7 @@ variable "regions" {
       subnets = list(object({ id = string, zone = string, node_address = string }))
     })
     certificate_arn = string
-    image_id        = string
+    image_id        = optional(string)
   }))
 
   validation {
@@ -74,6 +75,18 @@ variable "client_cidrs" {
   description = "Networks that may pull, besides the VPC of the region."
   type        = set(string)
   default     = []
+}
+
+variable "redirect_cidrs" {
+  description = "Networks whose clients download layers of 16 MiB or more directly from S3. They need an S3 gateway endpoint."
+  type        = set(string)
+  default     = []
+}
+
+variable "cross_zone_load_balancing" {
+  description = "Whether each client is served by the gateways of all zones. `false` saves the charge for traffic between zones, and suits clients that are spread evenly."
+  type        = bool
+  default     = true
 }
 
 variable "monitoring_cidrs" {
@@ -115,13 +128,43 @@ variable "gateways" {
 }
 
 variable "gateway_environment" {
-  description = "Further settings of the gateways as environment variables, such as ROADSTEAD_BLOB_MEMORY. No secrets: user data is not encrypted."
+  description = "Further settings of the gateways as environment variables, such as ROADSTEAD_BLOB_MEMORY. User data is not encrypted: use `gateway_secrets` for secrets."
   type        = map(string)
   default     = {}
 }
 
+variable "gateway_secrets" {
+  description = "ARNs of secrets in Secrets Manager, by name. Each gateway reads them at its start, and has them in /run/roadstead/secret_NAME."
+  type        = map(string)
+  default     = {}
+
+  validation {
+    condition = alltrue([
+      for name, arn in var.gateway_secrets : can(regex("^[\\w.-]+$", name)) && can(regex("^arn:[^:]+:secretsmanager:[^:]+:\\d+:secret:[^:]+$", arn))
+    ])
+    error_message = "Use letters, digits, dots, hyphens and underscores in each name, and the complete ARN of a secret as its value."
+  }
+}
+
+variable "permissions_boundary_arn" {
+  description = "IAM policy that is the permissions boundary of all roles."
+  type        = string
+  default     = null
+}
+
+variable "restore" {
+  description = "`newest`, or the name of a backup. If node 1 has a blank volume and the other voters have no quorum, it starts a new cluster from this backup. Set it for one apply only."
+  type        = string
+  default     = null
+
+  validation {
+    condition     = var.restore != ""
+    error_message = "Use `newest`, the name of a backup, or null."
+  }
+}
+
 variable "deletion_protection" {
-  description = "Whether Terraform is prevented from deleting the load balancers, and buckets that contain images."
+  description = "Whether `terraform destroy` fails before it deletes anything. Apply `false` before you destroy the cluster or remove a region."
   type        = bool
   default     = true
 }

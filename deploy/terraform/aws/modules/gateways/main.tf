@@ -8,6 +8,8 @@ variable "security_group_id" { type = string }
 variable "target_group_arn" { type = string }
 variable "storage_budget" { type = string }
 variable "environment" { type = map(string) }
+variable "secrets" { type = map(string) }
+variable "redirect_cidrs" { type = set(string) }
 variable "size" { type = object({ instance_type = string, disk_gib = number, min = number, max = number, target_gbps = number }) }
 
 variable "nodes" {
@@ -23,6 +25,17 @@ variable "storage" {
 locals {
   name    = "${var.name}-gateway"
   buckets = { for region, storage in var.storage : region => "arn:${var.site.partition}:s3:::${storage.bucket}" }
+
+  # The keys of these secrets are not known here.
+  decrypt_secrets = {
+    Sid      = "DecryptOperatorSecrets"
+    Action   = ["kms:Decrypt"]
+    Resource = ["*"]
+    Condition = {
+      StringEquals = { "kms:EncryptionContext:SecretARN" = values(var.secrets) }
+      StringLike   = { "kms:ViaService" = "secretsmanager.*.amazonaws.com" }
+    }
+  }
 }
 
 module "instance" {
@@ -34,7 +47,7 @@ module "instance" {
   disk_gib          = var.size.disk_gib
   security_group_id = var.security_group_id
   environment       = var.environment
-  settings          = {}
+  settings          = { operator_secrets = var.secrets }
 
   configuration = templatefile("${path.module}/gateway.toml.tftpl", {
     hostname       = var.hostname
@@ -42,13 +55,14 @@ module "instance" {
     nodes          = [for node in var.nodes : "${node}:7000"]
     storage        = var.storage
     storage_budget = var.storage_budget
+    redirect_cidrs = var.redirect_cidrs
   })
 
-  permissions = [
+  permissions = concat([for statement in [local.decrypt_secrets] : statement if length(var.secrets) > 0], [
     {
       Sid      = "ReadSecrets"
       Action   = ["secretsmanager:GetSecretValue"]
-      Resource = [for name in ["gateway-certificate", "secret-key", "admin-token"] : var.site.secrets[name]]
+      Resource = concat([for name in ["gateway-certificate", "secret-key", "admin-token"] : var.site.secrets[name]], values(var.secrets))
     },
     {
       Sid      = "ReadAllRegions"
@@ -77,7 +91,7 @@ module "instance" {
       Action   = ["autoscaling:CompleteLifecycleAction"]
       Resource = ["arn:${var.site.partition}:autoscaling:${var.site.region}:${var.site.account}:autoScalingGroup:*:autoScalingGroupName/${local.name}"]
     },
-  ]
+  ])
 }
 
 resource "aws_autoscaling_group" "this" {
@@ -131,3 +145,5 @@ resource "aws_autoscaling_policy" "bandwidth" {
     }
   }
 }
+
+output "role" { value = module.instance.role }

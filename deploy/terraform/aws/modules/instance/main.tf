@@ -74,7 +74,8 @@ locals {
 }
 
 resource "aws_iam_role" "this" {
-  name = "${var.name}-${var.site.region}"
+  name                 = "${var.name}-${var.site.region}"
+  permissions_boundary = var.site.boundary_arn
   assume_role_policy = jsonencode({
     Version   = "2012-10-17"
     Statement = [{ Effect = "Allow", Action = "sts:AssumeRole", Principal = { Service = "ec2.amazonaws.com" } }]
@@ -151,4 +152,8 @@ resource "aws_launch_template" "this" {
 
 output "launch_template" {
   value = { id = aws_launch_template.this.id, version = tostring(aws_launch_template.this.latest_version) }
+}
+
+output "role" {
+  value = { name = aws_iam_role.this.name, arn = aws_iam_role.this.arn }
 }

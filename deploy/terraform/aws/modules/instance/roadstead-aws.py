@@ -28,6 +28,7 @@ SETTINGS = json.loads(Path("/etc/roadstead-aws/settings.json").read_text())
 # In memory, so that no secret is written to a disk.
 RUN = Path("/run/roadstead")
 DATA = Path("/var/lib/private/roadstead")
+SERVICE = f"roadstead-{SETTINGS['role']}"
 VALIDITY = "90d"
 OTHER_VOTERS = itertools.cycle(SETTINGS.get("voters", []))
 # The lifecycle hook of a gateway has timed out by then.
@@ -42,9 +43,9 @@ def run(*command):
 
 
 @functools.cache
-def aws(service):
+def aws(service, region=SETTINGS["region"]):
     # Without credentials, a client would fail for ever.
-    session = boto3.Session(region_name=SETTINGS["region"])
+    session = boto3.Session(region_name=region)
     if session.get_credentials() is None:
         raise RuntimeError("the instance profile has no credentials yet")
     return session.client(service)
@@ -59,8 +60,12 @@ def metadata(path):
     return request(f"meta-data/{path}", "GET", {"X-aws-ec2-metadata-token": token})
 
 
+def read_secret_by_arn(arn):
+    return aws("secretsmanager", arn.split(":")[3]).get_secret_value(SecretId=arn)["SecretString"]
+
+
 def read_secret(name):
-    return aws("secretsmanager").get_secret_value(SecretId=SETTINGS["secrets"][name])["SecretString"]
+    return read_secret_by_arn(SETTINGS["secrets"][name])
 
 
 def read_secret_files(secret, *names):
@@ -111,7 +116,7 @@ def start_service():
         environment["ROADSTEAD_GATEWAY_ID"] = metadata("instance-id")
         environment["ROADSTEAD_PEER_ADDRESS"] = f"{metadata('local-ipv4')}:7100"
     write_files({"environment": "".join(f"{name}={json.dumps(value, ensure_ascii=False)}\n" for name, value in environment.items())})
-    run("systemctl", "start", f"roadstead-{SETTINGS['role']}")
+    run("systemctl", "start", SERVICE)
 
 
 def wait_until_ready():
@@ -195,11 +200,38 @@ def status(node):
     return json.loads(cluster(node, "status", "--json"))
 
 
+def has_quorum(voter):
+    """Counts the voters that answer, because a leader without followers still reports that it leads."""
+    try:
+        roles = [node["role"] for node in status(voter)["nodes"] if node["voter"]]
+    except RuntimeError:
+        return False
+    return 2 * sum(role in ("leader", "follower", "candidate") for role in roles) > len(roles)
+
+
+def restore_backup():
+    """Changes neither a volume with data nor a cluster that works, in case the variable `restore` is left set."""
+    restore = SETTINGS["restore"]
+    if not restore:
+        return
+    if any(map(has_quorum, SETTINGS["voters"])):
+        print("no backup is restored, because the other voters have a quorum", flush=True)
+        return
+    with tempfile.TemporaryDirectory(dir=RUN) as directory:
+        key, configuration = Path(directory, "secret-key"), Path(directory, "gateway.toml")
+        key.touch(0o600)
+        key.write_text(read_secret("secret-key"))
+        configuration.write_text(f'cluster.secret_key_file = "{key}"\n[storage.s3]\nbucket = "{restore["bucket"]}"\nregion = "{SETTINGS["region"]}"\n')
+        node = ("--data-dir", DATA / "node", "--node-id", str(SETTINGS["number"]), "--address", f"{SETTINGS['address']}:7000")
+        print(run("roadstead", "cluster", "restore", "--if-empty", "--config", configuration, *node, "--backup", restore["backup"]), flush=True)
+
+
 def create_cluster():
     """The secret key is written last, and records that the cluster exists. Node 1 then never creates another one, even with a blank volume."""
+    if SETTINGS["number"] == 1 and not has_value("admin-token"):
+        write_secret("admin-token", f"rst_{secrets.token_hex(32)}")
     if SETTINGS["number"] == 1 and not has_value("secret-key"):
         cluster("127.0.0.1", "init")
-        write_secret("admin-token", f"rst_{secrets.token_hex(32)}")
         write_secret("secret-key", secrets.token_hex(32))
 
 
@@ -231,17 +263,23 @@ def fetch_certificate():
 
 def fetch_secrets():
     write_files({name: read_secret(name) for name in ("secret-key", "admin-token")})
+    write_files({f"secret_{name}": read_secret_by_arn(arn) for name, arn in SETTINGS["operator_secrets"].items()})
 
 
 STEPS = {
     ("node", "start"): [
-        install_package, mount_volume, take_address, create_authority, issue_certificates, start_service, create_cluster,
-        join_cluster, wait_until_ready, report_ready,
+        install_package, mount_volume, take_address, create_authority, issue_certificates, restore_backup, start_service,
+        create_cluster, join_cluster, wait_until_ready, report_ready,
     ],
     ("node", "renew"): [issue_certificates],
     ("gateway", "start"): [install_package, fetch_certificate, fetch_secrets, start_service, wait_until_ready, report_ready],
     ("gateway", "renew"): [fetch_certificate],
 }
+
+
+def print_service_log():
+    """Prints the lines since the last call. They reach the console, which can be read without a session and after the instance has ended."""
+    subprocess.run(["journalctl", "--quiet", "--boot", "--output=cat", f"--unit={SERVICE}", f"--cursor-file={RUN}/journal-cursor"])
 
 
 def repeat(step):
@@ -255,6 +293,8 @@ def repeat(step):
             if str(error) != logged:
                 logged = str(error)
                 print(f"{step.__name__}: trying again: {error}", flush=True)
+            if step in (start_service, create_cluster, join_cluster, wait_until_ready):
+                print_service_log()
             time.sleep(min(0.25 * (attempt + 1), 10))
 
 

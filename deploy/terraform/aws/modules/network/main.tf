@@ -157,8 +157,8 @@ output "network" {
       node_address = cidrhost(local.private_cidrs[index], 10)
     }]
   }
-  # Instances need the routes when they start.
-  depends_on = [aws_route.nat, aws_route_table_association.private, aws_vpc_endpoint.s3]
+  # Instances need the routes when they start, and the deletion protection of the cluster covers what the cluster depends on.
+  depends_on = [aws_route.nat, aws_route_table_association.private, aws_vpc_endpoint.s3, aws_default_security_group.this]
 }
 
 output "nat_addresses" {

@@ -12,6 +12,12 @@ variable "voters" {
   type        = list(string)
 }
 
+variable "restore" {
+  description = "The backup from which this node starts a new cluster."
+  type        = object({ backup = string, bucket = string })
+  default     = null
+}
+
 locals {
   name     = "${var.name}-node-${var.number}"
   is_voter = var.number <= 3
@@ -32,6 +38,20 @@ locals {
       Condition = { StringLike = { "kms:ViaService" = "secretsmanager.*.amazonaws.com" } }
     },
   ]
+
+  # A node can read the secret key and the bucket only during a restore.
+  restore_permissions = var.restore == null ? [] : [
+    {
+      Sid      = "ReadSecretKey"
+      Action   = ["secretsmanager:GetSecretValue"]
+      Resource = [var.site.secrets["secret-key"]]
+    },
+    {
+      Sid      = "ReadBackups"
+      Action   = ["s3:GetObject", "s3:ListBucket"]
+      Resource = [for path in ["", "/backups/*"] : "arn:${var.site.partition}:s3:::${var.restore.bucket}${path}"]
+    },
+  ]
 }
 
 resource "aws_ebs_volume" "this" {
@@ -41,7 +61,6 @@ resource "aws_ebs_volume" "this" {
   size              = var.size.volume_gib
   encrypted         = true
   kms_key_id        = var.site.key_arn
-  final_snapshot    = local.is_voter
   tags              = { Name = "${local.name}-metadata" }
 }
 
@@ -60,6 +79,7 @@ module "instance" {
     address  = var.subnet.node_address
     voters   = [for voter in var.voters : voter if voter != var.subnet.node_address]
     volume   = aws_ebs_volume.this.id
+    restore  = var.restore
     # A new size replaces the instance, which then grows the file system.
     volume_gib = aws_ebs_volume.this.size
   }
@@ -76,7 +96,7 @@ module "instance" {
     key = "/run/roadstead/node.key"
   TOML
 
-  permissions = concat([for statement in local.voter_permissions : statement if local.is_voter], [
+  permissions = concat([for statement in local.voter_permissions : statement if local.is_voter], local.restore_permissions, [
     {
       Sid      = "ReadAuthority"
       Action   = ["secretsmanager:GetSecretValue"]
@@ -145,3 +165,5 @@ resource "aws_cloudformation_stack" "this" {
     update = "45m"
   }
 }
+
+output "role" { value = module.instance.role }

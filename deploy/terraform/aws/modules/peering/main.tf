@@ -7,7 +7,13 @@ variable "requester" {
 
 variable "accepter" {
   description = "The same for the other region."
-  type        = object({ region = string, vpc_id = string, cidr = string, route_table_ids = list(string) })
+  type = object({
+    region          = string
+    vpc_id          = string
+    cidr            = string
+    route_table_ids = list(string)
+    subnets         = list(object({ id = string, zone = string, node_address = string }))
+  })
 }
 
 resource "aws_vpc_peering_connection" "this" {
@@ -37,4 +43,10 @@ resource "aws_route" "to_requester" {
   route_table_id            = var.accepter.route_table_ids[count.index]
   destination_cidr_block    = var.requester.cidr
   vpc_peering_connection_id = aws_vpc_peering_connection_accepter.this.id
+}
+
+output "accepter" {
+  description = "The value of `network` for the module `cluster`. The cluster then waits for the routes, and its deletion protection covers them."
+  value       = var.accepter
+  depends_on  = [aws_route.to_accepter, aws_route.to_requester]
 }

@@ -1,4 +1,4 @@
-# The KMS key of a region, its bucket for images, and its bucket for the Debian package. A part of the module `cluster`.
+# The KMS key of a region, its bucket for images and backups, and its bucket for the Debian package. A part of the module `cluster`.
 
 variable "name" { type = string }
 variable "region" { type = string }
@@ -119,11 +119,22 @@ resource "aws_s3_bucket_policy" "this" {
   depends_on = [aws_s3_bucket_public_access_block.this]
 }
 
+# Keeps the path until the content changes. Another path would upload a new version, and so replace all instances. `ignore_changes` on the
+# object itself would upload a new package from the old path.
+resource "terraform_data" "package_path" {
+  input            = var.package
+  triggers_replace = [filesha256(var.package), aws_s3_bucket.packages.id]
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
 resource "aws_s3_object" "package" {
   region      = var.region
   bucket      = aws_s3_bucket.packages.bucket
   key         = "roadstead.deb"
-  source      = var.package
+  source      = terraform_data.package_path.input
   source_hash = filesha256(var.package)
   depends_on  = [aws_s3_bucket_versioning.packages, aws_s3_bucket_server_side_encryption_configuration.this]
 }
