@@ -25,7 +25,7 @@ use tracing::warn;
 
 use crate::fetch::manifests::Manifest;
 use crate::resolve::Resolved;
-use crate::warm_up::{WarmUp, WarmUpError};
+use crate::warm_up::WarmUp;
 
 /// When a pull checks again that all is stored, for platforms that are new. That also counts as a use of the images.
 const CHECK_EVERY: Duration = Duration::from_secs(3600);
@@ -89,7 +89,7 @@ impl HeldImages {
             let platforms = platforms_in_use(&warm_up, &permit, &served).await;
             // The oldest is served next.
             for digest in held.into_iter().rev() {
-                if let Err(error) = download(&warm_up, &permit, digest, &platforms).await {
+                if let Err(error) = warm_up.held_image(&permit, digest, &platforms).await {
                     warn!(repository = %permit.repository(), %digest, error = error.detail(), "an image that a cooldown holds cannot be downloaded ahead");
                     started.insert(key.clone(), (), RETRY_AFTER);
                 }
@@ -112,20 +112,4 @@ async fn platforms_in_use(warm_up: &WarmUp, permit: &Permit, image: &Manifest) -
     }
     platforms.extend(platforms.is_empty().then(Platform::default));
     platforms
-}
-
-async fn download(
-    warm_up: &WarmUp,
-    permit: &Permit,
-    digest: Digest,
-    platforms: &[Platform],
-) -> Result<(), WarmUpError> {
-    let reference = Reference::Digest(digest);
-    let Resolved { manifest, upstream, .. } = warm_up.resolver.manifest(permit, &reference).await?;
-    let entry = EntryRef { upstream, repository: permit.repository().clone(), reference };
-    warm_up.usage.record_revalidation(permit.group(), entry);
-    for blob in warm_up.content(permit, &manifest, platforms).await?.blobs {
-        warm_up.blob(permit, &blob.digest, blob.size, false, |_| ()).await?;
-    }
-    Ok(())
 }

@@ -169,7 +169,8 @@ fn summary(trial: &RuleTrial, rule: &domain::Rule, is_of_registry: bool) -> Stri
     if is_of_registry && trial.principals == 0 && !name.contains(['/', '*']) {
         let _ = writeln!(
             text,
-            "At a registry, `{name}` does not match `library/{name}`, the official image of Docker Hub."
+            "At a registry, `{name}` does not match `library/{name}`, the official image of Docker Hub.\n\
+             The rule does apply to clients that pull that image as `{name}`. A trial with `library/{name}` includes them."
         );
     }
     if rule.effect == domain::Effect::Deny {

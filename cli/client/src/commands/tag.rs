@@ -56,7 +56,7 @@ pub struct Image {
 #[derive(Debug, thiserror::Error)]
 enum TagError {
     #[error(
-        "{0} has no earlier digest: only the digests that Roadstead has seen are known; `roadstead rule add` pins any digest"
+        "{0} has no earlier digest, or a cooldown holds it; name one from `roadstead tag history`, or pin any digest with `roadstead rule add`"
     )]
     NoEarlier(String),
     #[error("`{1}` is not the beginning of exactly one digest of {0}; see `roadstead tag history`")]
@@ -131,10 +131,13 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
         }
         Command::Pin { digest, reason, until, .. } => {
             let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
-            // A command that is repeated does not go back further.
-            let steps = usize::from(pin(explained).is_none());
-            let before = || history.get(served + steps).ok_or_else(|| TagError::NoEarlier(name(explained)));
-            let digest = &digest.as_ref().map_or_else(before, named)?.digest;
+            let before = history.iter().skip(served + 1).find(|seen| seen.held_until.is_none());
+            let digest = match (digest, pin(explained).and_then(|pin| pin.digest.as_ref())) {
+                (Some(start), _) => &named(start)?.digest,
+                // A command that is repeated does not go back further.
+                (None, Some(pinned)) => pinned,
+                (None, None) => &before.ok_or_else(|| TagError::NoEarlier(name(explained)))?.digest,
+            };
             let until = until.as_deref().unwrap_or_default();
             (
                 domain::Effect::Pin,

@@ -68,3 +68,31 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     assert!(console.fails(64, &["rule", "add", "replace a b"]).contains("replace IMAGE[:TAG] with IMAGE[:TAG]"));
     assert!(console.does(&["rule", "try", "warn demo"]).contains("`demo` does not match `library/demo`"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_roll_back_selects_no_held_image() {
+    let (console, _) = with_moved_tag().await;
+    console.does(&["rule", "add", "cooldown ** 3d"]);
+    console.does(&["tag", "release", IMAGE]);
+    assert!(console.fails(1, &["tag", "pin", IMAGE, "--reason", "it crashes"]).contains("a cooldown holds it"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warm_up_downloads_the_held_image_too() {
+    let (console, _) = with_moved_tag().await;
+    console.does(&["rule", "add", "cooldown ** 3d"]);
+    let held = Image::builder(78).layers(&[100]).build();
+    console.world.upstream.push("library/demo", TAG, &held);
+    console.does(&["cache", "warm", IMAGE]);
+    console.world.upstream.clear();
+    let layer = console.world.get(&console.roadstead, &format!("blobs/{}", held.layers()[0].digest())).await;
+    assert_eq!(layer.status(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_a_replaced_name_deletes_the_tag_of_the_replacement() {
+    let (console, _) = with_moved_tag().await;
+    console.does(&["rule", "add", &format!("replace old/app:7 with {IMAGE}")]);
+    console.does(&["cache", "delete", "old/app:7"]);
+    console.until(|| console.json(&["tag", "history", IMAGE])["history"][0].is_null()).await;
+}

@@ -93,7 +93,8 @@ impl Permit {
         let hub = upstreams.iter().find(|view| is_official && view.upstream.settings.is_docker_hub());
         let source = hub.or(upstreams.last()).map(|view| view.upstream.id).or_else(|| self.denial.as_ref()?.source());
         let denial = Some(Arc::new(Denial::of_registry(rule, source)));
-        Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, ..self }
+        // The official image must not take the place of a denied image of another upstream.
+        Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, may_be_official: false, ..self }
     }
 
     /// The permit for the image that a rule puts in the place of `repository`. It never falls back to an official image, which may
@@ -107,6 +108,8 @@ impl Permit {
     ) -> Option<Self> {
         let name = rule.replacement(repository)?;
         let (host, target) = whole.split_host(&name).map_or((None, name), |(host, target)| (Some(host), target));
+        // At another registry, the same name may have another owner. Mirror clients name Docker Hub for every name without a host.
+        let host = host.or_else(|| self.namespace.clone().filter(|host| !host.is_docker_hub()));
         let tag = requested.map(|tag| rule.replacement_tag().unwrap_or(tag));
         let rules = self.rules.of_replacement(&target);
         let permit = Self::new(whole, whole.limiting(host.as_ref()), target, tag, rules, self.revision)?;

@@ -123,6 +123,7 @@ impl WarmUp {
         let reference = permit.other_reference(&reference).unwrap_or(reference);
         let permit = self.steering.without_foreign_pin(&permit, &reference).await.unwrap_or(permit);
         let is_stale = matches!(current.status, CacheStatus::Stale { .. });
+        let newest = current.manifest.digest;
         let Resolved { manifest, upstream, .. } = match self.steering.select(&permit, &reference, current).await {
             Ok(served) => served.resolved,
             Err(ServeError::Refused(denial)) => return Err(WarmUpError::Denied(denial)),
@@ -149,6 +150,9 @@ impl WarmUp {
         }
         futures::stream::iter(downloads).buffer_unordered(DOWNLOADS).try_collect::<()>().await?;
 
+        if newest != manifest.digest {
+            self.held_image(&permit, newest, request.platforms).await?;
+        }
         if let Some(platform) = missing {
             return Err(WarmUpError::NoPlatform(platform.to_string()));
         }
@@ -168,6 +172,23 @@ impl WarmUp {
             }
         }
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
+    }
+
+    /// Downloads an image that a cooldown holds, so that it is complete when its turn comes.
+    pub(crate) async fn held_image(
+        &self,
+        permit: &Permit,
+        digest: Digest,
+        platforms: &[Platform],
+    ) -> Result<(), WarmUpError> {
+        let reference = Reference::Digest(digest);
+        let Resolved { manifest, upstream, .. } = self.resolver.manifest(permit, &reference).await?;
+        let entry = EntryRef { upstream, repository: permit.repository().clone(), reference };
+        self.usage.record_revalidation(permit.group(), entry);
+        for blob in self.content(permit, &manifest, platforms).await?.blobs {
+            self.blob(permit, &blob.digest, blob.size, false, |_| ()).await?;
+        }
+        Ok(())
     }
 
     /// Resolves a name as a pull does, but by new answers of the upstreams.

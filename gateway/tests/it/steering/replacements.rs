@@ -183,10 +183,25 @@ async fn a_pin_leaves_the_image_of_the_same_name_at_another_host_alone() {
 }
 
 #[tokio::test]
-async fn a_list_of_allowed_images_allows_their_names_of_one_word() {
+async fn a_denied_name_of_one_word_is_not_answered_with_the_official_image() {
     let office = with_python().await;
+    office.world.upstreams[HUB].push("library/python", "3.13", &image(3));
     office.add_rule("deny **").await;
     office.add_rule("allow library/**").await;
+    assert_eq!(office.request_as(SHOP, "all/python/manifests/3.13").await.status, 403);
+
+    office.add_rule("allow python").await;
+    assert_eq!(office.pull_as(SHOP, "all/python:3.13").await.digest(), image(2).digest());
     assert_eq!(office.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
-    assert_eq!(office.request_as(SHOP, "all/dhi.io/python/manifests/3.13").await.status, 403);
+}
+
+#[tokio::test]
+async fn a_replacement_without_a_host_comes_from_the_requested_host() {
+    let office = with_python().await;
+    office.world.upstreams[HUB].push("new/app", "1", &image(3));
+    office.world.upstreams[HARDENED].push("new/app", "1", &image(4));
+    office.add_rule("replace old/** with new/**").await;
+    for name in ["all/dhi.io/old/app:1", "old/app:1?ns=dhi.io"] {
+        assert_eq!(office.pull_as(SHOP, name).await.digest(), image(4).digest(), "{name}");
+    }
 }

@@ -255,7 +255,9 @@ impl ImageRules {
             let tag = input(Some(tag));
             let cooldowns = lasting(Effect::Cooldown).filter(|one| tag.is_some() && one.rule.matches_tag(tag.as_ref()));
             let longest = cooldowns.filter_map(|one| one.rule.delay).max().unwrap_or(Duration::ZERO);
-            let held = history.iter().take_while(|seen| self.now.since(seen.first_seen_at) < longest).count();
+            // A tag that has gone back has an old digest before a held one.
+            let held =
+                history.iter().rposition(|seen| self.now.since(seen.first_seen_at) < longest).map_or(0, |at| at + 1);
             kept.extend(
                 history.iter().take(held + 1).filter(|_| held > 0 && history.len() > 1).map(|seen| seen.digest),
             );

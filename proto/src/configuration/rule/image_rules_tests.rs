@@ -108,7 +108,7 @@ fn a_platform_is_held_only_if_all_of_its_indexes_are() {
 
 #[test]
 fn a_cooldown_keeps_images_only_while_it_holds_one() {
-    for (history, expected) in [(&[1, 2, 4, 5][..], &[1, 2, 4][..]), (&[4, 5], &[]), (&[1], &[])] {
+    for (history, expected) in [(&[1, 2, 4, 5][..], &[1, 2, 4][..]), (&[4, 1], &[4, 1]), (&[4, 5], &[]), (&[1], &[])] {
         let history: TagHistory = history.iter().copied().map(seen).collect();
         let kept = rules_of(&["cooldown ** 3d"], SHOP, "a").kept_digests(&[(tag("1"), history)]);
         assert_eq!(kept, expected.iter().map(|days| seen(*days).digest).collect::<Vec<_>>());

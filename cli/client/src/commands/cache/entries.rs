@@ -187,12 +187,14 @@ async fn delete_image(
             Err(ApiError::Refused { .. }) => continue,
             explained => explained?,
         };
-        places
-            .extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), explained.repository.clone())));
+        // A rule may replace the repository and the tag.
+        let served = (explained.repository.clone(), explained.reference.clone());
+        places.extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), served.clone())));
     }
-    for (upstream, repository) in places {
-        let Ok(repository) = repository.parse() else { continue };
-        let entries = entries(api, &action, upstream, &repository, image.reference.as_ref()).await?;
+    for (upstream, (repository, reference)) in places {
+        let (Ok(repository), Ok(reference)) = (repository.parse(), reference.parse()) else { continue };
+        let reference = image.reference.is_some().then_some(&reference);
+        let entries = entries(api, &action, upstream, &repository, reference).await?;
         delete_entries(api, &action, entries, deleted).await?;
     }
     Ok(())
