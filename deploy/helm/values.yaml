@@ -47,7 +47,8 @@ config:
 
 # Virtual registries and their rules, as in the file of `roadstead apply`. Each installation, upgrade and rollback applies them, and the
 # upstreams in `config.upstream`. The registry `default` gets the upstreams that none lists. For example:
-#   - {name: ci, upstreams: [hub], rules: [{effect: cooldown, image: "**", delay: 3d}]}
+#   - {name: default, upstreams: [docker-hub, quay]}
+#   - {name: ci, upstreams: [docker-hub], rules: [{effect: cooldown, image: "**", delay: 3d}]}
 registries: []
 
 # Whether registries and upstreams that these values do not name are deleted, in the groups that they name.

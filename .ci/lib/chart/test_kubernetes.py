@@ -34,7 +34,7 @@ def test_no_pull_fails_in_an_upgrade_a_rollback_a_lost_leader_and_scaling(direct
         with loop_of_pulls(url, token):
             # All pods restart, an upstream moves and a rule is added.
             add_host(MACHINE, "moved.example")
-            rules = {"registries": [closed | {"rules": [{"effect": "deny", "image": "**"}]}]}
+            rules = {"registries": [values["registries"][0], closed | {"rules": [{"effect": "deny", "image": "**"}]}]}
             moved = {"config": {"upstream": [UPSTREAM | {"url": "http://moved.example:5000"}]}}
             release.upgrade(rules | moved | {"nodes": {"podAnnotations": {"version": "2"}}})
             assert "moved.example" in upstream_url() and pull(url, token, "no").startswith("403")

@@ -255,6 +255,9 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- range $registries }}
   {{- $listed = concat $listed (.upstreams | default list) }}
 {{- end }}
+{{- if and $listed (not (hasKey ($default | default dict) "upstreams")) }}
+  {{- fail "registries: list the upstreams of the registry `default` too, as in {name: default, upstreams: [docker-hub]}; it would otherwise lose those that another registry lists" }}
+{{- end }}
 {{- $unlisted := list }}
 {{- range $upstreams }}
   {{- if and (eq (.group | default "default") "default") (not (has .name $listed)) }}

@@ -1,7 +1,7 @@
 {{- /* Refuses to stop nodes that are still members. It is a hook because a rollback renders no template. Argo CD also runs it before the
 first installation, so it depends on no other object. */}}
 {{- $most := 5 }}
-{{- if and (not .Values.join.nodes) (lt (int .Values.nodes.replicas) $most) }}
+{{- if not .Values.join.nodes }}
 {{- $args := list "kubernetes" "check" "--namespace" .Release.Namespace "--stateful-set" (printf "%s-node" (include "roadstead.name" .)) }}
 {{- $args = concat $args (list "--replicas" (toString .Values.nodes.replicas) "--cluster-ca" "/tls/ca.crt" "--cluster-certificate" "/tls/tls.crt" "--cluster-key" "/tls/tls.key") }}
 {{- range untilStep 1 (add1 $most | int) 1 }}

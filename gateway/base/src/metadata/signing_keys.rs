@@ -40,7 +40,7 @@ impl SigningKeys {
         let open = |key: &SigningKey| match keyring.open(Purpose::SigningKey, &key.sealed) {
             Ok(private) => Some((key.id, jwt_algorithms::encoding_key(&private)?)),
             Err(error) => {
-                warn!(key = %key.id, %error, "a signing key cannot be decrypted: this gateway does not sign tokens with it");
+                warn!(key = %key.id, %error, "a signing key cannot be decrypted, so this gateway has another secret key; restore the former one, or keep a copy of this one, which encrypts the next backups");
                 None
             }
         };

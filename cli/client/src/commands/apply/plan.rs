@@ -3,7 +3,7 @@
 //! Steps that add come before steps that remove, so that an upstream that moves between registries always belongs to
 //! one: deleting a registry deletes the upstreams that no other registry uses.
 
-use roadstead_api::{FullRegistryFields, FullUpstream, RegistryFields};
+use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::text::abbreviated;
 
@@ -53,6 +53,11 @@ pub enum PlanError {
     /// No registry of its group lists the new upstream.
     #[error("{0} is new, and no registry of its group lists it; add it to the `upstreams` of one")]
     Unlisted(String),
+    /// A new upstream without an account has the address of another such upstream of its group.
+    #[error(
+        "{object} is the same as the existing upstream `{name}`; use that name, or rename it with `roadstead upstream update {id} --name NAME`"
+    )]
+    Duplicate { object: String, name: String, id: u64 },
     /// Clients without a token could pull from an upstream of another group.
     #[error(
         "{registry} allows anonymous pulls and uses {upstream} of another group, so clients without a token could pull all its \
@@ -317,6 +322,7 @@ impl Planner<'_> {
         }
 
         let mut steps = Vec::new();
+        let mut unlinks = Vec::new();
         let mut order = Vec::new();
         for link in current.map_or(&[][..], |current| &current.registry_upstreams) {
             let upstream = Ref::Known(link.upstream_id);
@@ -325,7 +331,7 @@ impl Planner<'_> {
                 continue;
             }
             let lines = vec![format!("- {object}: upstream {}", self.actual.upstream_name(link.upstream_id))];
-            steps.push(Step { action: Action::Unlink { link: link.id }, lines });
+            unlinks.push(Step { action: Action::Unlink { link: link.id }, lines });
         }
         let is_late = |upstream: &Ref| matches!(upstream, Ref::New(_)) && self.foreign(registry, *upstream).is_some();
         let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));
@@ -345,6 +351,8 @@ impl Planner<'_> {
             }
         }
         let moves = if late.is_empty() { &mut steps } else { later };
+        // If the server refuses a new upstream, the registry still has its former ones.
+        moves.extend(unlinks);
         for (index, (upstream, name)) in desired.iter().enumerate() {
             if order[index] == *upstream {
                 continue;
@@ -368,6 +376,17 @@ impl Planner<'_> {
         Ok(Step { action: Action::Link { registry: target, upstream, open_shared_upstreams }, lines })
     }
 
+    /// An upstream without an account at the same address, which the file does not change.
+    fn undeclared_duplicate(&self, desired: &file::Upstream) -> Option<&FullUpstream> {
+        let group = self.actual.group(&desired.group)?;
+        self.actual.upstreams.iter().find(|other| {
+            (other.group(), &other.common.url) == (group, &desired.url)
+                && other.common.username.is_none()
+                && [other.auth, desired.settings.auth.auth.unwrap_or_default()] == [AuthMethod::default(); 2]
+                && self.new_upstream(&desired.group, other.name()).is_none()
+        })
+    }
+
     fn create(&self, index: usize, registry: Ref, linked: String) -> Result<Step, PlanError> {
         let desired = &self.desired.upstreams[index];
         let object = self.actual.object("upstream", &desired.group, &desired.name);
@@ -375,6 +394,9 @@ impl Planner<'_> {
             Some(username) => {
                 require_password(desired, &object, "the upstream is new")?;
                 format!(", username {}, with its password{}", abbreviated(username), sent_password(desired))
+            }
+            None if let Some(other) = self.undeclared_duplicate(desired) => {
+                return Err(PlanError::Duplicate { object, name: shown(other.name()), id: other.id() });
             }
             None => String::new(),
         };

@@ -400,3 +400,16 @@ fn a_new_upstream_is_created_by_a_registry_of_its_own_group() {
     let open = format!("{guest}anonymous_pull = true\n{owner}{MCR}");
     assert!(refused(&open, &actual()).contains("--open-shared-upstreams"));
 }
+
+#[test]
+fn a_registry_keeps_its_upstreams_until_the_new_ones_exist() {
+    let planned = lines(&format!("{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr']"), &actual());
+    assert_eq!(planned.iter().map(|line| &line[..1]).collect::<String>(), "++--", "{planned:?}");
+}
+
+#[test]
+fn another_name_for_an_existing_upstream_is_refused_before_any_change() {
+    let text =
+        "[[upstream]]\nname = 'new'\nurl = 'https://hub.example'\n[[registry]]\nname = 'ci'\nupstreams = ['new']";
+    assert!(refused(text, &actual()).contains("the same as the existing upstream `hub`"));
+}
