@@ -12,7 +12,17 @@ pub(super) fn default_blob_memory() -> u64 {
     blob_memory(|path| std::fs::read_to_string(path).ok())
 }
 
+/// `None` on systems without `/proc`.
+pub(super) fn total_bytes() -> Option<u64> {
+    lowest_limit(|path| std::fs::read_to_string(path).ok())
+}
+
 fn blob_memory(read: impl Fn(&Path) -> Option<String>) -> u64 {
+    let Some(total) = lowest_limit(read) else { return BLOB_MEMORY_DEFAULT };
+    (total / 4).min(total.saturating_sub(OTHER_BYTES)).max(LEAST_BYTES)
+}
+
+fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
         let kibibytes = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.split_whitespace().next()?;
         kibibytes.parse::<u64>().ok()?.checked_mul(1024)
@@ -29,8 +39,7 @@ fn blob_memory(read: impl Fn(&Path) -> Option<String>) -> u64 {
             Path::new(group.trim_start_matches('/')).ancestors().map(|group| Path::new(root).join(group).join(file));
         limits.extend(files.filter_map(|file| read(&file)?.trim().parse::<u64>().ok()));
     }
-    let Some(total) = limits.into_iter().min() else { return BLOB_MEMORY_DEFAULT };
-    (total / 4).min(total.saturating_sub(OTHER_BYTES)).max(LEAST_BYTES)
+    limits.into_iter().min()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The metrics of every process: its version, and the `process_*` metrics of the Prometheus client libraries.
+//! The metrics of every process: its version, its machine, and the `process_*` metrics of the Prometheus client libraries.
 //!
 //! Values from `/proc` are read for each scrape. Systems without it lack these metrics.
 
@@ -8,6 +8,8 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use rustix::process::{Resource, getrlimit};
+
+use super::machine_memory;
 
 /// `USER_HZ`, the unit of times in `/proc`. It is part of the ABI of Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -27,6 +29,12 @@ pub(crate) fn observe(meter: &Meter, role: &'static str) {
             .with_callback(move |gauge| read().into_iter().for_each(|value| gauge.observe(value, &[])))
             .build();
     };
+    gauge("roadstead_machine_processors", "Processors of the machine, or the limit of the container", processors);
+    gauge(
+        "roadstead_machine_memory_bytes",
+        "Memory of the machine, or the limit of the container",
+        machine_memory::total_bytes,
+    );
     gauge("process_resident_memory_bytes", "Resident memory", || status("VmRSS:").map(|kib| kib * 1024));
     gauge("process_virtual_memory_bytes", "Virtual memory", || status("VmSize:").map(|kib| kib * 1024));
     gauge("process_threads", "Threads of the operating system", || status("Threads:"));
@@ -41,6 +49,10 @@ pub(crate) fn observe(meter: &Meter, role: &'static str) {
             }
         })
         .build();
+}
+
+fn processors() -> Option<u64> {
+    Some(std::thread::available_parallelism().ok()?.get() as u64)
 }
 
 fn status(key: &str) -> Option<u64> {
