@@ -262,8 +262,8 @@ fn print_row(phase: &str, what: &str, shown: &Shown) {
         shown.latencies.count(),
         shown.failed,
         q.p50,
-        q.p99,
-        q.p999,
+        q.p99.unwrap_or(f64::NAN),
+        q.p999.unwrap_or(f64::NAN),
         shown.longest.as_secs_f64() * 1000.0
     );
 }

@@ -1,6 +1,8 @@
 //! The commands of the program.
 
+mod demo;
 mod drivers;
+mod local_roadstead;
 mod report;
 mod rounds;
 mod run;
@@ -16,6 +18,10 @@ pub(crate) const BAD_USAGE: u8 = 64;
 #[derive(Debug, clap::Parser)]
 #[command(name = "roadstead-loadtest", version)]
 pub(crate) enum Command {
+    /// Start Roadstead, synthetic upstreams and a small CI fleet on this machine, to try the web interface.
+    ///
+    /// It runs the program in ROADSTEAD_BIN, or the `roadstead` beside this one. Ctrl-C ends it and deletes its data.
+    Demo,
     /// Run a load test. Exits with 0 if all thresholds hold, and with 2 if one is missed.
     Run(Box<run::Args>),
     /// Take a share of a test that `run --drivers` leads on another machine.
@@ -29,6 +35,7 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         match self {
+            Command::Demo => tokio::runtime::Runtime::new()?.block_on(demo::run())?,
             Command::Run(args) => return tokio::runtime::Runtime::new()?.block_on(run::run(*args)),
             Command::Join(args) => tokio::runtime::Runtime::new()?.block_on(drivers::join(args))?,
             Command::Scenario(args) => run::print_scenario(args)?,

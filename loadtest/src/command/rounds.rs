@@ -1,17 +1,16 @@
 //! Plays a scenario. In each round, the servers take turns at each stage: the loads that run at the same time.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
 use roadstead_loadtest::driver::images::ImageSet;
 use roadstead_loadtest::driver::scenario::{Event, Load, Scenario};
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::driver::{Job, Sample, Work};
 use roadstead_loadtest::puller::Tally;
-use roadstead_loadtest::registry::{Change, Config, Upstream};
+use roadstead_loadtest::registry::{Change, Upstream};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -34,7 +33,8 @@ pub(super) struct Plan {
     /// Names of events with their shell commands.
     pub(super) commands: Vec<(String, String)>,
     pub(super) rounds: u32,
-    pub(super) upstream_listen: SocketAddr,
+    /// Serves the synthetic images.
+    pub(super) upstream: Option<Upstream>,
 }
 
 impl Plan {
@@ -67,17 +67,7 @@ pub(super) async fn play(
     stop: &CancellationToken,
     results: &mut [LoadResult],
 ) -> anyhow::Result<()> {
-    let Plan { scenario, servers, upstream_listen: listen, .. } = plan;
-    // A wrong address must not cost a warm-up.
-    let client = drivers.access.access(0)?.client(true);
-    for monitor in servers.iter().flat_map(|server| &server.monitors) {
-        read_monitor(&client, monitor).await.with_context(|| format!("cannot read --monitor {monitor}"))?;
-    }
-    let mut upstream = None;
-    if plan.images.is_empty() {
-        let started = Upstream::start(Config { listen: *listen, ..Config::default() }).await;
-        upstream = Some(started.with_context(|| format!("cannot listen on {listen} (--upstream-listen)"))?);
-    }
+    let Plan { scenario, servers, upstream, .. } = plan;
     let needs_new_images =
         scenario.loads.iter().any(|load| !load.warm) || scenario.events().any(|event| event.rebuild.is_some());
 
@@ -130,7 +120,13 @@ impl Turn<'_> {
             None => Work { images: self.plan.images.clone(), load },
         });
         Job {
-            servers: self.plan.servers.iter().map(|server| server.name.clone()).collect(),
+            servers: self
+                .plan
+                .servers
+                .iter()
+                .filter(|server| !server.is_baseline)
+                .map(|server| server.name.clone())
+                .collect(),
             server: self.position,
             prefixes: self.server.prefixes.clone(),
             work: work.collect(),
@@ -149,7 +145,7 @@ impl Turn<'_> {
         }
         let (name, runners) = ("Warming the cache".to_owned(), self.server.prefixes.len() as u64);
         let warm: Vec<_> = self.loads.iter().filter(|load| load.warm && is_cold).collect();
-        if warm.is_empty() {
+        if warm.is_empty() || self.server.is_baseline {
             return Ok(());
         }
         let wants_all = warm.iter().any(|load| load.images.is_empty());
@@ -230,7 +226,7 @@ impl Turn<'_> {
         }
         (cost.seconds, cost.pulls) = (began.elapsed().as_secs_f64(), display.total.latencies.count());
         [of_drivers, cost].iter().for_each(|cost| results[0].servers[server].cost.get_or_insert_default().add(cost));
-        later.next().map_or(Ok(()), |event| {
+        later.next().filter(|_| !self.server.is_baseline).map_or(Ok(()), |event| {
             Err(anyhow!("the load ended before the event “{}”, which did not happen", event.name))
         })
     }
@@ -242,6 +238,10 @@ impl Turn<'_> {
         if let Some(upstream) = self.upstream {
             event.rebuild.iter().zip(versions).for_each(|(_, version)| version.push(upstream));
             upstream.change(event.upstream.clone().unwrap_or_default()).await?;
+        }
+        // The commands act on the server under test.
+        if self.server.is_baseline {
+            return Ok(());
         }
         for (name, command) in self.plan.commands.iter().filter(|(name, _)| *name == event.name) {
             let mut shell = std::process::Command::new("sh");
@@ -315,13 +315,13 @@ impl LiveDisplay {
         let time = |millis| if recent.latencies.count() == 0 { "–".to_owned() } else { format::millis(millis) };
         let quantiles = recent.latencies.quantiles();
         let line = format!(
-            "{percent:3} % {:4} s  {failed} of {} failed  now: {}/s  {}/s  median {}  99 % {}",
+            "{percent:3} % {:4} s  {failed} of {} failed  now: {}/s  {}/s  median {}  slowest {}",
             self.seconds,
             format::number((completed + failed) as f64),
             format::number(recent.latencies.count() as f64 / seconds),
             format::bytes(recent.bytes as f64 / seconds),
             time(quantiles.p50),
-            time(quantiles.p99),
+            time(quantiles.max),
         );
         if self.seconds.is_multiple_of(LINE_SECONDS) {
             (self.recent, self.recent_since) = (Tally::default(), Instant::now());

@@ -1,5 +1,6 @@
 //! `roadstead-loadtest run`. After SIGINT no new pull starts: running pulls are completed, and the report is written.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::SocketAddr;
@@ -8,13 +9,16 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
+use roadstead_loadtest::driver::process::{describe_machine, processor_time};
 use roadstead_loadtest::driver::scenario::{BUILT_IN, Load, Scenario};
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::puller::{ClientKind, ImageName};
+use roadstead_loadtest::registry::{Config, Upstream};
 use tokio_util::sync::CancellationToken;
 
 use super::BAD_USAGE;
 use super::drivers::{AccessArgs, Drivers};
+use super::local_roadstead::{LocalRoadstead, terminated};
 use super::report::{LoadResult, Report, Setup};
 use super::rounds::{self, Plan};
 use super::servers::{Named, Server};
@@ -26,6 +30,7 @@ const THRESHOLD_MISSED: u8 = 2;
 ROADSTEAD_TOKEN has the token or USER:PASSWORD for the first server, ROADSTEAD_TOKEN_2 for the second, and so on.
 
 Examples:
+  roadstead-loadtest run --scenario laptop --start-roadstead --html report.html
   roadstead-loadtest run --scenario nine-o-clock --server https://cache.example/virtual_registries/container/2 --html report.html
   roadstead-loadtest run --runners 20 --time 30s registry.example/library/alpine:3.20")]
 pub(crate) struct Args {
@@ -39,7 +44,13 @@ pub(crate) struct Args {
     /// flag to compare servers; thresholds apply to the first.
     #[arg(long = "server", value_name = "[NAME=]ADDRESS,…")]
     servers: Vec<Named>,
-    /// Where to read the processor time and memory of a server: URLs of Prometheus metrics, or IDs of local processes.
+    /// Test a temporary Roadstead on this machine: the program in ROADSTEAD_BIN, or the `roadstead` beside this one.
+    #[arg(long, conflicts_with_all = ["images", "servers", "monitors", "upstream_listen", "drivers"])]
+    start_roadstead: bool,
+    /// Do not repeat the pulls without a cache, as a test of one server with synthetic images otherwise does.
+    #[arg(long)]
+    no_baseline: bool,
+    /// Where to read the machine, processor time and memory of a server: URLs of Prometheus metrics, or IDs of local processes.
     #[arg(long = "monitor", value_name = "[NAME=]URL|PID,…")]
     monitors: Vec<Named>,
     /// Where the synthetic images are served. The server under test needs this as its upstream.
@@ -118,6 +129,10 @@ pub(crate) fn print_scenario(ScenarioArgs { name: wanted }: ScenarioArgs) -> any
 }
 
 impl LoadArgs {
+    fn changes_the_size(&self) -> bool {
+        self.runners.is_some() || self.time.is_some() || self.pulls.is_some() || self.rate.is_some()
+    }
+
     fn apply(&self, load: &mut Load) {
         load.runners = self.runners.unwrap_or(load.runners);
         load.client = self.client.unwrap_or(load.client);
@@ -151,14 +166,18 @@ impl Args {
         let mut scenario: Scenario = toml::from_str(&text).context("cannot parse the scenario")?;
         scenario.loads.iter_mut().for_each(|load| self.load.apply(load));
         scenario.check()?;
+        // The title may name what the command line has replaced.
+        if self.load.changes_the_size() || !self.images.is_empty() {
+            scenario.title.clear();
+        }
         if self.images.is_empty() {
             ensure!(
                 !scenario.images.is_empty(),
                 "the scenario has no [[image]]: add one, or name images of the server"
             );
             ensure!(
-                !self.servers.is_empty(),
-                "--server is missing: the address of the registry, as it stands before an image in a pull"
+                !self.servers.is_empty() || self.start_roadstead,
+                "--server is missing: the address of the registry, as it stands before an image in a pull. For a trial on this machine, use --start-roadstead"
             );
         } else {
             let needs_upstream = scenario.events().any(|event| event.rebuild.is_some() || event.upstream.is_some());
@@ -178,13 +197,76 @@ impl Args {
                 .with_context(|| format!("--on {text}: expected the name of an event of the scenario before `=`"))?;
             commands.push((name.to_owned(), command.to_owned()));
         }
-        let (images, rounds, upstream_listen) = (self.images.clone(), self.rounds, self.upstream_listen);
-        Ok((Plan { scenario, servers, images, commands, rounds, upstream_listen }, text))
+        Ok((
+            Plan { scenario, servers, images: self.images.clone(), commands, rounds: self.rounds, upstream: None },
+            text,
+        ))
+    }
+
+    /// Starts the synthetic upstream and the temporary Roadstead, if the test needs them, and adds them to the plan.
+    async fn start_servers(&self, plan: &mut Plan) -> anyhow::Result<Option<LocalRoadstead>> {
+        if !self.images.is_empty() {
+            return Ok(None);
+        }
+        let listen = if self.start_roadstead { Config::default().listen } else { self.upstream_listen };
+        let started = Upstream::start(Config { listen, ..Config::default() }).await;
+        let url = plan
+            .upstream
+            .insert(started.with_context(|| format!("cannot listen on {listen} (--upstream-listen)"))?)
+            .url();
+        if plan.servers.len() == 1 && !self.no_baseline {
+            if self.drivers > 1 && (listen.ip().is_loopback() || listen.ip().is_unspecified()) {
+                eprintln!(
+                    "The pulls are not repeated without a cache: other drivers cannot reach {listen} (--upstream-listen)."
+                );
+            } else {
+                eprintln!("Each load is repeated without a cache. --no-baseline leaves that out.");
+                plan.servers.push(Server { is_baseline: true, ..Server::at("no cache", &url) });
+            }
+        }
+        if !self.start_roadstead {
+            return Ok(None);
+        }
+        let roadstead = LocalRoadstead::start(&[&format!("--upstream=driver={url}")]).await?;
+        plan.servers[0] = Server::at("Roadstead", &format!("{}/all", roadstead.url));
+        // Systems without `/proc` cannot monitor it.
+        plan.servers[0].monitors.extend(processor_time(&[roadstead.id()]).map(|_| roadstead.id().to_string()));
+        Ok(Some(roadstead))
+    }
+
+    /// A sentence about the machine of each server. It reads all monitors, so that a wrong address does not cost a warm-up.
+    async fn describe_machines(&self, servers: &[Server]) -> anyhow::Result<Vec<String>> {
+        if self.start_roadstead {
+            return Ok(vec![format!("Roadstead: the driver’s machine ({})", describe_machine())]);
+        }
+        let client = self.access.access(0)?.client(true);
+        let mut sentences = Vec::new();
+        for server in servers.iter().filter(|server| !server.is_baseline) {
+            let machines = server.describe_machines(&client).await?;
+            let machines = machines.as_deref().unwrap_or("its machine is not known without --monitor");
+            sentences.push(format!("{}: {machines}", server.name));
+        }
+        Ok(sentences)
     }
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (plan, scenario) = match args.plan() {
+    let stop = CancellationToken::new();
+    let has_begun = Cell::new(false);
+    let starts_roadstead = args.start_roadstead;
+    // A signal drops the test, and with it the temporary Roadstead.
+    tokio::select! {
+        biased;
+        signal = interrupted(&has_begun, &stop) => signal?,
+        signal = terminated(), if starts_roadstead => signal?,
+        code = test(args, &has_begun, &stop) => return code,
+    }
+    // The runtime would wait for images that are still being hashed.
+    std::process::exit(130)
+}
+
+async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> anyhow::Result<ExitCode> {
+    let (mut plan, scenario) = match args.plan() {
         Ok(planned) => planned,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -201,20 +283,21 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             .open(path)
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
+    let _roadstead = args.start_servers(&mut plan).await?;
+    let machines = args.describe_machines(&plan.servers).await?;
     let mut drivers = Drivers::gather(args.access, args.drivers, args.drivers_listen).await?;
 
-    let stop = CancellationToken::new();
-    tokio::spawn(stop_at_interrupt(stop.clone()));
+    has_begun.set(true);
     let started_at = SystemTime::now();
     let mut loads: Vec<_> = plan.scenario.loads.iter().map(|load| LoadResult::new(load, &plan.servers)).collect();
-    let incomplete = match rounds::play(&plan, &mut drivers, &stop, &mut loads).await {
+    let incomplete = match rounds::play(&plan, &mut drivers, stop, &mut loads).await {
         Err(error) if !loads[0].has_begun() => return Err(error),
         Err(error) => Some(format!("The test is incomplete: {error:#}")),
         Ok(()) => stop.is_cancelled().then(|| "The test was interrupted.".to_owned()),
     };
     let missed = if incomplete.is_some() { ExitCode::FAILURE } else { THRESHOLD_MISSED.into() };
-    let setup = Setup::new(started_at, plan.rounds, drivers.machines.clone(), scenario);
-    let report = Report::new(&plan.scenario.title, setup, loads, incomplete, plan.events_without_effect());
+    let setup = Setup::new(started_at, plan.rounds, machines, drivers.machines.clone(), scenario);
+    let report = Report::new(&plan.scenario, setup, loads, incomplete, plan.events_without_effect());
 
     if let Some(path) = &args.html {
         fs::write(path, report.html()?)?;
@@ -230,10 +313,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(if report.passed { ExitCode::SUCCESS } else { missed })
 }
 
-async fn stop_at_interrupt(stop: CancellationToken) -> std::io::Result<()> {
+/// Completes at Ctrl-C. Once the loads have begun, the first one only stops them.
+async fn interrupted(has_begun: &Cell<bool>, stop: &CancellationToken) -> std::io::Result<()> {
     tokio::signal::ctrl_c().await?;
-    eprintln!("\nCompleting the running pulls. Press Ctrl-C again to end without a report.");
-    stop.cancel();
-    tokio::signal::ctrl_c().await?;
-    std::process::exit(130)
+    if has_begun.get() {
+        eprintln!("\nCompleting the running pulls. Press Ctrl-C again to end without a report.");
+        stop.cancel();
+        tokio::signal::ctrl_c().await?;
+    }
+    Ok(())
 }

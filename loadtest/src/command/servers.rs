@@ -1,11 +1,11 @@
-//! A server under test: its addresses, and how its processor time and memory are read.
+//! A server under test: its addresses, its machine, and how its processor time and memory are read.
 
 use std::convert::Infallible;
 use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use roadstead_loadtest::driver::process::{current_resident, processor_time};
+use roadstead_loadtest::driver::process::{current_resident, describe_machine, processor_time};
 use roadstead_loadtest::puller::ImageName;
 
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,11 +44,13 @@ impl Named {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Server {
     pub(super) name: String,
     pub(super) prefixes: Vec<String>,
     pub(super) monitors: Vec<String>,
+    /// Whether this is the synthetic upstream itself, which the driver has added to show the same pulls without a cache.
+    pub(super) is_baseline: bool,
 }
 
 impl Server {
@@ -61,10 +63,10 @@ impl Server {
                 .clone()
                 .unwrap_or_else(|| if flags.len() == 1 { "The server".to_owned() } else { flag.values[0].clone() });
             ensure!(servers.iter().all(|other| other.name != name), "two servers have the name `{name}`");
-            servers.push(Self { name, prefixes: flag.prefixes()?, monitors: Vec::new() });
+            servers.push(Self { name, prefixes: flag.prefixes()?, ..Self::default() });
         }
         if servers.is_empty() {
-            servers.push(Self { name: "The server".to_owned(), prefixes: vec![String::new()], monitors: Vec::new() });
+            servers.push(Self { name: "The server".to_owned(), prefixes: vec![String::new()], ..Self::default() });
         }
         let names: Vec<_> = servers.iter().map(|server| server.name.clone()).collect();
         for monitor in monitors {
@@ -77,6 +79,36 @@ impl Server {
         }
         Ok(servers)
     }
+
+    pub(super) fn at(name: &str, url: &str) -> Self {
+        Self { name: name.to_owned(), prefixes: vec![format!("{url}/")], ..Self::default() }
+    }
+
+    /// What the monitors tell about the machines of the server. Fails if one of them cannot be read.
+    pub(super) async fn describe_machines(&self, client: &reqwest::Client) -> anyhow::Result<Option<String>> {
+        let mut machines = Vec::new();
+        for monitor in &self.monitors {
+            read_monitor(client, monitor).await.with_context(|| format!("cannot read --monitor {monitor}"))?;
+            if monitor.parse::<u32>().is_ok() {
+                machines.push(format!("the driver’s machine ({})", describe_machine()));
+                continue;
+            }
+            let metrics = scrape(client, monitor).await?;
+            let size = metric(&metrics, "roadstead_machine_processors")
+                .zip(metric(&metrics, "roadstead_machine_memory_bytes"));
+            machines.push(
+                size.map_or("a machine that its metrics do not describe".to_owned(), |(processors, memory)| {
+                    format!("{processors} CPU and {:.1} GB", memory / 1e9)
+                }),
+            );
+        }
+        machines.sort();
+        let alike = machines.chunk_by(String::eq).map(|alike| match alike.len() {
+            1 => alike[0].clone(),
+            count => format!("{count} processes, each with {}", alike[0]),
+        });
+        Ok(alike.reduce(|all, next| format!("{all}; {next}")))
+    }
 }
 
 /// The processor seconds so far and the resident bytes of a local process, or of one that has Prometheus metrics.
@@ -84,12 +116,17 @@ pub(super) async fn read_monitor(client: &reqwest::Client, monitor: &str) -> any
     if let Ok(pid) = monitor.parse() {
         return Ok((processor_time(&[pid])?.as_secs_f64(), current_resident(&[pid])?));
     }
-    let metrics = client.get(monitor).timeout(SCRAPE_TIMEOUT).send().await?.error_for_status()?.text().await?;
-    let value = |name: &str| {
-        let sample =
-            metrics.lines().find_map(|line| line.strip_prefix(name).filter(|rest| rest.starts_with([' ', '{'])));
-        let value = sample.and_then(|rest| rest.rsplit('}').next()?.split_whitespace().next()?.parse::<f64>().ok());
-        value.with_context(|| format!("it has no metric {name}"))
-    };
+    let metrics = scrape(client, monitor).await?;
+    let value = |name: &str| metric(&metrics, name).with_context(|| format!("it has no metric {name}"));
     Ok((value("process_cpu_seconds_total")?, value("process_resident_memory_bytes")? as u64))
+}
+
+async fn scrape(client: &reqwest::Client, url: &str) -> reqwest::Result<String> {
+    client.get(url).timeout(SCRAPE_TIMEOUT).send().await?.error_for_status()?.text().await
+}
+
+fn metric(metrics: &str, name: &str) -> Option<f64> {
+    let sample =
+        metrics.lines().find_map(|line| line.strip_prefix(name).filter(|rest| rest.starts_with([' ', '{'])))?;
+    sample.rsplit('}').next()?.split_whitespace().next()?.parse().ok()
 }

@@ -42,8 +42,10 @@ pub fn describe_machine() -> String {
     let file = |name: &str| fs::read_to_string(format!("/proc/{name}")).unwrap_or_default();
     let processor = file("cpuinfo");
     let model = processor.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let gigabytes = parse_kibibytes(&file("meminfo"), "MemTotal").unwrap_or_default() as f64 * 1024.0 / 1e9;
-    format!("{} × {}, {gigabytes:.0} GB", processors(), model.map_or(std::env::consts::ARCH, |(_, model)| model))
+    let memory =
+        parse_kibibytes(&file("meminfo"), "MemTotal").map(|total| format!(", {:.0} GB", total as f64 * 1024.0 / 1e9));
+    let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
+    format!("{} × {model}{}", processors(), memory.unwrap_or_default())
 }
 
 /// The peak resident memory of the processes and their children since [`reset_peak`], in bytes.

@@ -20,6 +20,7 @@ macro_rules! built_in {
 
 /// The names and texts of the scenarios that the program contains.
 pub const BUILT_IN: &[(&str, &str)] = built_in!(
+    "laptop",
     "warm-fleet",
     "nine-o-clock",
     "cold-stampede",

@@ -77,8 +77,12 @@ impl Access {
         let mut tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         // Runners are separate machines, which cannot resume the sessions of each other.
         tls.resumption = rustls::client::Resumption::disabled();
-        let encoded = login.map(|(user, password)| BASE64_STANDARD.encode(format!("{user}:{password}")));
-        Ok(Self { tls, login: encoded.and_then(|encoded| secret_header(format!("Basic {encoded}"))), platform })
+        Ok(Self { tls, login: login.and_then(|(user, password)| basic_header(user, password)), platform })
+    }
+
+    /// The same with other credentials.
+    pub fn with_login(&self, user: &str, password: &str) -> Self {
+        Self { tls: self.tls.clone(), login: basic_header(user, password), platform: self.platform.clone() }
     }
 
     /// Speaks HTTP/1.1, as docker and containerd do, and uses no proxy.
@@ -88,6 +92,10 @@ impl Access {
         let builder = builder.pool_max_idle_per_host(if keeps_connections { usize::MAX } else { 0 });
         builder.tls_backend_preconfigured(self.tls.clone()).build().expect("reqwest uses this version of rustls")
     }
+}
+
+fn basic_header(user: &str, password: &str) -> Option<HeaderValue> {
+    secret_header(format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
 }
 
 #[derive(Clone, Debug)]

@@ -64,13 +64,13 @@ impl SharedTally {
 #[serde(from = "Vec<(u64, u64)>", into = "Vec<(u64, u64)>")]
 pub struct Latencies(Histogram<u64>);
 
-/// In milliseconds.
+/// In milliseconds. The upper percentiles need 10, 100 and 1,000 values: with fewer, they would only repeat the maximum.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Quantiles {
     pub p50: f64,
-    pub p90: f64,
-    pub p99: f64,
-    pub p999: f64,
+    pub p90: Option<f64>,
+    pub p99: Option<f64>,
+    pub p999: Option<f64>,
     pub max: f64,
 }
 
@@ -84,9 +84,15 @@ impl Latencies {
         self.0.len()
     }
 
+    /// The sum of all values.
+    pub fn seconds(&self) -> f64 {
+        self.0.mean() * self.count() as f64 / 1e6
+    }
+
     pub fn quantiles(&self) -> Quantiles {
         let at = |quantile| self.0.value_at_quantile(quantile) as f64 / 1000.0;
-        Quantiles { p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max: at(1.0) }
+        let upper = |quantile, needed| (self.count() >= needed).then(|| at(quantile));
+        Quantiles { p50: at(0.5), p90: upper(0.9, 10), p99: upper(0.99, 100), p999: upper(0.999, 1000), max: at(1.0) }
     }
 }
 
@@ -123,6 +129,6 @@ mod tests {
         (501..=1000).for_each(|millis| sent.latencies.record(Duration::from_millis(millis)));
         own.add(&serde_json::from_value(serde_json::to_value(sent).unwrap()).unwrap());
         let Quantiles { p50, p99, max, .. } = own.latencies.quantiles();
-        assert_eq!([p50, p99, max].map(f64::floor), [500.0, 990.0, 1000.0]);
+        assert_eq!([p50, p99.unwrap(), max].map(f64::floor), [500.0, 990.0, 1000.0]);
     }
 }

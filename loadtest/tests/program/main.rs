@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod local_roadstead;
 mod run;
 mod upstream;
 #[path = "../it/world.rs"]

@@ -110,14 +110,14 @@ async fn a_scenario_serves_its_images_plays_its_events_and_writes_a_page() {
         image = [{ name = "base", layers = ["10kB"] }, { name = "app", base = "base", layers = ["1kB"], count = 2 }]
         load = [{ name = "<b>", images = ["app"], runners = 3, event = [{ name = "new", rebuild = "base" }] }]"#;
     std::fs::write(&scenario, text).unwrap();
-    let on = format!("--on=new=touch {mark}");
+    let on = format!("--on=new=echo ran >>{mark}");
     let (code, report) =
         run(&["--scenario", &scenario, "--server", &upstream, "--upstream-listen", &upstream, "--html", &page, &on])
             .await;
     let measured = &report["loads"][0]["servers"][0];
     assert_eq!((code, &measured["completed"], &measured["cost"]["upstream_bytes"]), (0, &6.into(), &measured["bytes"]));
     let page = std::fs::read_to_string(page).unwrap();
-    assert!(
-        page.contains("Passed. The server holds 3 runners") && !page.contains("<b>") && std::fs::exists(mark).unwrap()
-    );
+    assert!(page.contains("Passed. The server completed 6 pulls") && !page.contains("<b>"));
+    assert!(page.contains("Without a cache: 6 pulls") && page.contains("its machine is not known"));
+    assert_eq!(std::fs::read_to_string(mark).unwrap(), "ran\n", "the pulls without a cache run no command");
 }

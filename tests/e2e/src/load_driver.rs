@@ -23,7 +23,10 @@ async fn the_commands_of_the_page_work() {
         shortened(&documented("run"))
     };
     println!("{}", sandbox.run(&on("first", &first_test)));
-    assert!(sandbox.read("report.html").contains("<h1>Passed. The server holds 300 runners"));
+    let page = sandbox.read("report.html");
+    for part in ["<h1>Passed. The server completed ", ": 300 runners", "Without a cache", "3 processes, each with "] {
+        assert!(page.contains(part), "{part}");
+    }
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
     sandbox.run(&format!("node '{}' $PWD/report.html", repository("tests/e2e/browser/report.js").display()));
 
@@ -33,6 +36,7 @@ async fn the_commands_of_the_page_work() {
     let report = sandbox.json("cat report.json");
     assert_eq!(report["setup"]["drivers"].as_array().unwrap().len(), 2);
     assert_eq!(report["loads"][0]["servers"][0]["completed"], 12);
+    assert_eq!(report["loads"][0]["servers"][1]["completed"], 12, "both drivers also pull without a cache");
 
     for commands in [shortened(&documented("images")), documented("edit"), documented("clean")] {
         sandbox.run(&on("first", &commands));
@@ -46,7 +50,7 @@ async fn each_scenario_shows_what_it_is_for() {
         let servers =
             ["gw-c", "gw-b"].map(|host| format!("http://{host}:8080/virtual_registries/container/2")).join(",");
         let line = format!(
-            "roadstead-loadtest run --scenario {scenario}.toml --upstream-listen 10.0.2.7:5000 --json - --server {servers} {options}"
+            "roadstead-loadtest run --scenario {scenario}.toml --upstream-listen 10.0.2.7:5000 --no-baseline --json - --server {servers} {options}"
         );
         let result = world.sandbox.json(&format!("ip netns exec first {line}"))["loads"][0]["servers"][0].take();
         move |pointer: &str| result.pointer(pointer).and_then(Value::as_f64).unwrap()

@@ -1,6 +1,7 @@
 //! `cargo xtask`: runs the jobs of [`jobs::JOBS`] by name, by tier, or by the files that a branch has changed.
 
 mod jobs;
+mod loadtest;
 
 use std::env;
 use std::io::{self, BufRead as _, BufReader};
@@ -16,11 +17,16 @@ cargo xtask gate                run what every change needs
 cargo xtask changed [BASE]      run the further jobs that the changes since BASE need (default: main)
 cargo xtask guards              run all of those further jobs
 cargo xtask long                run the long jobs
-cargo xtask names SELECTION     print the jobs of one of these as JSON, for a workflow";
+cargo xtask names SELECTION     print the jobs of one of these as JSON, for a workflow
+cargo loadtest ARGUMENT...      build and run roadstead-loadtest
+cargo demo                      the same for its demo";
 
 fn main() -> io::Result<ExitCode> {
-    env::set_current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))?;
     let arguments: Vec<String> = env::args().skip(1).collect();
+    if arguments.first().is_some_and(|first| first == "loadtest") {
+        return loadtest::run(command(env!("CARGO")), &arguments[1..]);
+    }
+    env::set_current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))?;
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments[..] {
         [] | ["help" | "--help" | "-h"] => print_jobs(),
@@ -116,6 +122,17 @@ fn run(jobs: &[&Job], arguments: &[&str]) -> io::Result<ExitCode> {
     Ok(if has_succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+fn command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    // `cargo run` describes this package in variables. A cargo that saw them would build `ring` again, and all that depends on it.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|beginning| name.to_string_lossy().starts_with(beginning)) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 fn run_step(line: &str, arguments: &[&str], total: &mut Counts) -> io::Result<bool> {
     let target = std::path::absolute(env::var_os("CARGO_TARGET_DIR").unwrap_or("target".into()))?;
     let path = format!(
@@ -123,14 +140,8 @@ fn run_step(line: &str, arguments: &[&str], total: &mut Counts) -> io::Result<bo
         target.display(),
         env::var("PATH").unwrap_or_default()
     );
-    let mut bash = Command::new("bash");
+    let mut bash = command("bash");
     bash.args(["-ec", &format!("exec 2>&1; {line}"), "xtask"]).args(arguments).env("TARGET", target).env("PATH", path);
-    // `cargo run` describes this package in variables. A cargo that saw them would build `ring` again, and all that depends on it.
-    for (name, _) in env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|beginning| name.to_string_lossy().starts_with(beginning)) {
-            bash.env_remove(name);
-        }
-    }
     let mut child = bash.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     for line in BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();

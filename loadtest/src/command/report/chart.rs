@@ -1,4 +1,6 @@
-//! The median and the 99th percentile over time, for each server. The plot is 1000 units wide and 100 high.
+//! The median and the slowest pull of each second, for each server. A second often has too few pulls for a 99th percentile.
+//!
+//! The plot is 1000 units wide and 100 high.
 
 use super::format::millis;
 use super::results::{LoadResult, Measurement, Point};
@@ -24,16 +26,16 @@ pub(super) fn line_class(server: &usize) -> &'static str {
     LINE_CLASSES.get(*server).unwrap_or(&"l-dim dash")
 }
 
-/// Several seconds become one point, with their mean median and their highest 99th percentile.
+/// Several seconds become one point, with their mean median and their slowest pull.
 fn condensed(measurement: &Measurement, seconds: usize) -> Vec<(f64, Point)> {
     let step = seconds.div_ceil(POINTS_MAX);
     let point = |(index, part): (usize, &[Point])| {
         let completed = part.iter().map(|point| point.completed).sum::<u64>();
         let p50_ms =
             part.iter().map(|point| point.p50_ms * point.completed as f64).sum::<f64>() / completed.max(1) as f64;
-        let p99_ms = part.iter().map(|point| point.p99_ms).fold(0.0, f64::max);
+        let max_ms = part.iter().map(|point| point.max_ms).fold(0.0, f64::max);
         let x = 1000.0 * (index * step) as f64 / (seconds - 1).max(1) as f64;
-        (x, Point { completed, failed: part.iter().map(|point| point.failed).sum(), p50_ms, p99_ms })
+        (x, Point { completed, failed: part.iter().map(|point| point.failed).sum(), p50_ms, max_ms })
     };
     measurement.timeline.chunks(step).enumerate().map(point).collect()
 }
@@ -50,7 +52,7 @@ impl Chart {
         (measured(&servers[0]).len() >= 3 && result.load.time.is_some() || measured(&servers[0]).len() >= 10)
             .then_some(())?;
         let low = all.iter().map(|point| point.p50_ms).fold(f64::MAX, f64::min).max(0.001) / 1.5;
-        let high = all.iter().map(|point| point.p99_ms).fold(0.002, f64::max);
+        let high = all.iter().map(|point| point.max_ms).fold(0.002, f64::max);
         let is_linear = high / low < LINEAR_UP_TO;
         let y = |time: f64| 100.0 - 100.0 * if is_linear { time / high } else { (time.max(low) / low).log(high / low) };
         let power = 10_f64.powf(high.log10().floor());
@@ -62,7 +64,7 @@ impl Chart {
             let line = |time: fn(&Point) -> f64| {
                 measured(points).iter().map(|(x, point)| format!("{x:.1} {:.1}", y(time(point)))).collect::<Vec<_>>()
             };
-            let (mut median, tail) = (line(|point| point.p50_ms), line(|point| point.p99_ms));
+            let (mut median, tail) = (line(|point| point.p50_ms), line(|point| point.max_ms));
             paths.extend(
                 [&median, &tail]
                     .into_iter()
@@ -84,12 +86,7 @@ impl Chart {
         }
         let sentence = |server: &Measurement| {
             let latency = server.latency_ms?;
-            Some(format!(
-                " {}: median {}, 99 percent up to {}.",
-                server.server,
-                millis(latency.p50),
-                millis(latency.p99)
-            ))
+            Some(format!(" {}: median {}, slowest {}.", server.server, millis(latency.p50), millis(latency.max)))
         };
         let events =
             result.load.events.iter().filter(|event| !event.name.is_empty() && event.at.0.as_secs() < seconds as u64);

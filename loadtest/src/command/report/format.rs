@@ -9,6 +9,10 @@ pub fn number(value: f64) -> String {
     digits
 }
 
+pub fn counted(count: u64, plural: &str) -> String {
+    format!("{} {}", number(count as f64), if count == 1 { plural.trim_end_matches('s') } else { plural })
+}
+
 pub fn bytes(value: f64) -> String {
     scaled(value, &["B", "kB", "MB", "GB", "TB"])
 }

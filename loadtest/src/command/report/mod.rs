@@ -4,6 +4,7 @@ mod chart;
 pub(super) mod format;
 mod results;
 mod tables;
+mod title;
 mod verdict;
 
 use std::fmt;
@@ -11,6 +12,7 @@ use std::time::SystemTime;
 
 use askama::Template;
 pub(super) use results::{Cost, LoadResult};
+use roadstead_loadtest::driver::scenario::Scenario;
 use serde::Serialize;
 
 #[derive(Debug, Serialize, Template)]
@@ -31,6 +33,8 @@ pub(super) struct Setup {
     started_at: String,
     ended_at: String,
     rounds: u32,
+    /// The machines of the servers and of the drivers.
+    servers: Vec<String>,
     drivers: Vec<String>,
     command: String,
     /// The text of its file.
@@ -38,7 +42,13 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn new(started_at: SystemTime, rounds: u32, drivers: Vec<String>, scenario: String) -> Self {
+    pub(super) fn new(
+        started_at: SystemTime,
+        rounds: u32,
+        servers: Vec<String>,
+        drivers: Vec<String>,
+        scenario: String,
+    ) -> Self {
         let [started_at, ended_at] =
             [started_at, SystemTime::now()].map(|time| humantime::format_rfc3339_seconds(time).to_string());
         let mut command = "roadstead-loadtest".to_owned();
@@ -47,7 +57,7 @@ impl Setup {
             command += if argument.starts_with("--") { " \\\n  " } else { " " };
             command += &if is_plain { argument } else { format!("'{}'", argument.replace('\'', r"'\''")) };
         }
-        Self { version: env!("CARGO_PKG_VERSION"), started_at, ended_at, rounds, drivers, command, scenario }
+        Self { version: env!("CARGO_PKG_VERSION"), started_at, ended_at, rounds, servers, drivers, command, scenario }
     }
 
     fn when(&self) -> String {
@@ -60,7 +70,7 @@ const STYLE: &str = include_str!("../../../../gateway/ui/assets/style.css");
 
 impl Report {
     pub(super) fn new(
-        title: &str,
+        scenario: &Scenario,
         setup: Setup,
         mut loads: Vec<LoadResult>,
         incomplete: Option<String>,
@@ -71,15 +81,9 @@ impl Report {
         let passed = notes.is_empty();
         let verdict = if passed { verdict::headline(&loads) } else { format!("Failed. {}", notes.remove(0)) };
         notes.push(verdict::summary(&loads, passed));
+        notes.extend(verdict::without_a_cache(&loads, scenario.upstream.bandwidth.unwrap_or_default()));
         notes.extend(other_notes.into_iter().chain(verdict::driver_limit(&loads)));
-        Self {
-            title: if title.is_empty() { "Load test" } else { title }.to_owned(),
-            passed,
-            verdict,
-            notes,
-            setup,
-            loads,
-        }
+        Self { title: title::title(&scenario.title, &loads), passed, verdict, notes, setup, loads }
     }
 
     pub(super) fn html(&self) -> askama::Result<String> {
@@ -98,7 +102,8 @@ impl Report {
     pub(super) fn text(&self) -> impl fmt::Display {
         fmt::from_fn(|f| {
             tables::all(&self.loads).iter().try_for_each(|table| write!(f, "\n{table}"))?;
-            write!(f, "\n{}, {}\n{}\n{}", self.title, self.setup.when(), self.verdict, self.notes.join("\n"))
+            writeln!(f, "\n{}. {}\n{}", self.title, self.setup.when(), self.setup.servers.join("\n"))?;
+            write!(f, "\n{}\n{}", self.verdict, self.notes.join("\n"))
         })
     }
 }

@@ -24,6 +24,8 @@ pub struct LoadResult {
 #[derive(Debug, Default, Serialize)]
 pub struct Measurement {
     pub(super) server: String,
+    /// Whether these are the pulls without a cache that the driver has added.
+    pub(super) is_baseline: bool,
     pub(super) completed: u64,
     pub(super) failed: u64,
     pub(super) failures: BTreeMap<String, u64>,
@@ -32,6 +34,8 @@ pub struct Measurement {
     pub(super) seconds: f64,
     /// Completed pulls per second.
     pub(super) rate: f64,
+    /// The mean number of pulls that were due and not yet complete, by Little's law. Failed pulls do not count.
+    pub(super) concurrency: f64,
     pub(super) latency_ms: Option<Quantiles>,
     pub(super) hit_percent: Option<f64>,
     pub(super) rate_by_round: Vec<f64>,
@@ -49,7 +53,7 @@ pub(super) struct Point {
     pub(super) completed: u64,
     pub(super) failed: u64,
     pub(super) p50_ms: f64,
-    pub(super) p99_ms: f64,
+    pub(super) max_ms: f64,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -69,8 +73,11 @@ pub struct Cost {
 
 impl LoadResult {
     pub fn new(load: &Load, servers: &[Server]) -> Self {
-        let servers =
-            servers.iter().map(|server| Measurement { server: server.name.clone(), ..Measurement::default() });
+        let servers = servers.iter().map(|server| Measurement {
+            server: server.name.clone(),
+            is_baseline: server.is_baseline,
+            ..Measurement::default()
+        });
         Self { load: load.clone(), servers: servers.collect() }
     }
 
@@ -94,17 +101,6 @@ impl LoadResult {
         self.factor(self.servers.get(1)?)
     }
 
-    pub(super) fn description(&self) -> String {
-        let Load { name, runners, rate, warm, verify, .. } = &self.load;
-        let pace = rate.map_or_else(|| "closed loop".to_owned(), |rate| format!("open loop at {rate} a second"));
-        let (cache, digests) =
-            (if *warm { "warmed" } else { "not warmed" }, if *verify { "verified" } else { "not verified" });
-        format!(
-            "{name}: {runners} × {}, {pace}, cache {cache}, digests {digests}",
-            format!("{:?}", self.load.client).to_lowercase()
-        )
-    }
-
     pub(super) fn is_unpaced(&self) -> bool {
         self.load.rate.is_none() && self.load.pause.0.is_zero() && self.load.ramp.0.is_zero()
     }
@@ -119,12 +115,12 @@ impl Measurement {
     pub fn add_second<'a>(&mut self, tallies: impl Iterator<Item = &'a Tally>) {
         let mut second = Tally::default();
         tallies.for_each(|tally| second.add(tally));
-        let Quantiles { p50, p99, .. } = second.latencies.quantiles();
+        let Quantiles { p50, max, .. } = second.latencies.quantiles();
         self.timeline.push(Point {
             completed: second.latencies.count(),
             failed: second.failed(),
             p50_ms: p50,
-            p99_ms: p99,
+            max_ms: max,
         });
         self.rounds.last_mut().into_iter().for_each(|round| round.add(&second));
     }
@@ -141,6 +137,7 @@ impl Measurement {
         }
         (self.completed, self.failed, self.rate) =
             (total.latencies.count(), total.failed(), rate(&total, self.seconds));
+        self.concurrency = if self.seconds > 0.0 { total.latencies.seconds() / self.seconds } else { 0.0 };
         self.latency_ms = (self.completed > 0).then(|| total.latencies.quantiles());
         self.hit_percent = (total.cache_answers > 0).then(|| 100.0 * total.hits as f64 / total.cache_answers as f64);
         (self.failures, self.retries, self.bytes) = (total.failures, total.retries, total.bytes);

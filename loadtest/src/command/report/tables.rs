@@ -2,40 +2,38 @@
 
 use std::fmt;
 
-use roadstead_loadtest::puller::Quantiles;
-
 use super::format::{bytes, millis, number};
 use super::results::{Cost, LoadResult, Measurement};
 
 /// The head of a column, its CSS classes, and its cell. `p2` and `p3` hide it on narrow screens.
 type Column<T> = (&'static str, &'static str, fn(&T) -> Option<String>);
 
-const NUMBERS: [Column<Measurement>; 10] = [
+const NUMBERS: [Column<Measurement>; 11] = [
     ("Completed", "n p3", |row| Some(number(row.completed as f64))),
     ("Failed", "n", |row| (row.failed > 0).then(|| number(row.failed as f64))),
     ("Retries", "n p3", |row| (row.retries > 0).then(|| number(row.retries as f64))),
     ("Rate", "n", |row| Some(format!("{}/s", number(row.rate)))),
+    ("At once", "n p3", |row| (row.completed > 0).then(|| number(row.concurrency))),
     ("Spread", "n p3", spread),
     ("Traffic", "n p3", |row| (row.seconds > 0.0).then(|| format!("{}/s", bytes(row.bytes as f64 / row.seconds)))),
-    ("Median", "n p2", |row| latency(row, |all| all.p50)),
-    ("99\u{a0}%", "n", |row| latency(row, |all| all.p99)),
-    ("Slowest", "n p3", |row| latency(row, |all| all.max)),
+    ("Median", "n p2", |row| row.latency_ms.filter(|_| row.completed >= 3).map(|all| millis(all.p50))),
+    ("99\u{a0}%", "n p2", |row| row.latency_ms?.p99.map(millis)),
+    ("Slowest", "n", |row| Some(millis(row.latency_ms?.max))),
     ("Hits", "n p2", |row| row.hit_percent.map(|percent| format!("{}\u{a0}%", number(percent)))),
 ];
 
-const COSTS: [Column<Cost>; 7] = [
+const UPSTREAM: [Column<Cost>; 2] = [
     ("From upstream", "n", |cost| cost.upstream_bytes.map(|sum| bytes(sum as f64))),
     ("Upstream requests", "n p3", |cost| cost.upstream_requests.map(|sum| number(sum as f64))),
+];
+
+const COSTS: [Column<Cost>; 5] = [
     ("Server cores", "n p2", |cost| cost.server_processor_seconds.map(|used| number(used / cost.seconds))),
     ("Server per pull", "n", |cost| per_pull(cost, cost.server_processor_seconds?)),
     ("Server memory", "n p2", |cost| cost.server_memory_bytes.map(|peak| bytes(peak as f64))),
     ("Driver cores", "n p2", |cost| Some(number(cost.driver_processor_seconds / cost.seconds))),
     ("Driver per pull", "n p3", |cost| per_pull(cost, cost.driver_processor_seconds)),
 ];
-
-fn latency(row: &Measurement, quantile: fn(Quantiles) -> f64) -> Option<String> {
-    row.latency_ms.map(quantile).map(millis)
-}
 
 fn per_pull(cost: &Cost, seconds: f64) -> Option<String> {
     (cost.pulls > 0).then(|| millis(seconds * 1000.0 / cost.pulls as f64))
@@ -84,9 +82,10 @@ pub(super) fn all(loads: &[LoadResult]) -> Vec<Table> {
     let tables = [
         table("In numbers", &NUMBERS, &numbers),
         table("Why pulls failed", &reasons, &failures),
+        table("At the upstream", &UPSTREAM, &costs),
         table("What it cost", &COSTS, &costs),
     ];
-    tables.into_iter().filter(|table| !table.rows.is_empty()).collect()
+    tables.into_iter().filter(|table| !table.heads.is_empty()).collect()
 }
 
 fn table<T>(title: &'static str, columns: &[Column<T>], rows: &[(String, &str, &T)]) -> Table {

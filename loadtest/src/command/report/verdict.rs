@@ -1,8 +1,9 @@
 //! Judges the first server, and compares it with the others.
 
-use roadstead_loadtest::driver::scenario::Load;
+use roadstead_loadtest::puller::Quantiles;
+use roadstead_loadtest::registry::Bandwidth;
 
-use super::format::{millis, number};
+use super::format::{bytes, counted, millis, number};
 use super::results::{Cost, LoadResult, Measurement};
 
 /// A limit in fewer of the seconds does not change the result much.
@@ -23,8 +24,10 @@ pub(super) fn missed_thresholds(loads: &[LoadResult]) -> Vec<String> {
             miss(format!("{} of {} {unit} failed", number(failed as f64), number(all)));
         }
         let limit = load.max_p99.map(|limit| limit.0.as_secs_f64() * 1000.0);
-        if let Some((limit, latency)) = limit.zip(latency_ms).filter(|(limit, latency)| latency.p99 > *limit) {
-            miss(format!("99 % of the {unit} took up to {}, and the limit is {}", millis(latency.p99), millis(limit)));
+        if let Some((limit, latency)) =
+            limit.zip(latency_ms).filter(|(limit, latency)| latency.p99.unwrap_or(latency.max) > *limit)
+        {
+            miss(format!("{}, and the limit is {}", tail(latency), millis(limit)));
         }
         if let Some(limit) = load.min_rate.filter(|limit| rate < *limit) {
             miss(format!("{} {unit} a second are fewer than the required {}", number(rate), number(limit)));
@@ -42,28 +45,79 @@ pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
         _ if !passed => String::new(),
         [] => " No limit on time was set.".to_owned(),
         [limit] if loads.len() == 1 => {
-            format!(" The limit for 99 % of them was {}.", millis(limit.0.as_secs_f64() * 1000.0))
+            let has_p99 = loads[0].servers[0].latency_ms.is_some_and(|latency| latency.p99.is_some());
+            let of = if has_p99 { "99\u{a0}% of them" } else { "the slowest" };
+            format!(" The limit for {of} was {}.", millis(limit.0.as_secs_f64() * 1000.0))
         }
         _ => " All limits on time hold.".to_owned(),
     };
-    let of = if loads[0].servers.len() > 1 { format!(" of {}", loads[0].servers[0].server) } else { String::new() };
-    format!("{failed} of the {} {unit}{of} failed.{limit}", number(all as f64))
+    let of = if rival(&loads[0]).is_some() { format!(" of {}", loads[0].servers[0].server) } else { String::new() };
+    format!("{failed} of the {}{of} failed.{limit}", counted(all, unit))
+}
+
+/// The second of the servers that the command line names.
+fn rival(result: &LoadResult) -> Option<&Measurement> {
+    result.servers.get(1).filter(|second| !second.is_baseline)
+}
+
+fn tail(latency: Quantiles) -> String {
+    match latency.p99 {
+        Some(p99) => format!("99\u{a0}% took up to {}", millis(p99)),
+        None => format!("The slowest took {}", millis(latency.max)),
+    }
+}
+
+/// The load that a server was under. It can be far below the number of runners, which pause between their pulls.
+fn reached(loads: &[LoadResult], server: usize) -> String {
+    let measured = || loads.iter().map(|load| &load.servers[server]);
+    let unit =
+        if loads.iter().all(|load| load.unit() == loads[0].unit()) { loads[0].unit() } else { "pulls and requests" };
+    let completed = counted(measured().map(|load| load.completed).sum(), unit);
+    let slowest = measured().filter_map(|load| load.latency_ms).max_by(|one, other| one.max.total_cmp(&other.max));
+    let Some(latency) = slowest else { return completed + "." };
+    if loads.len() > 1 {
+        return format!("{completed} in {} loads. The slowest took {}.", loads.len(), millis(latency.max));
+    }
+    let Measurement { seconds, concurrency, .. } = loads[0].servers[server];
+    format!(
+        "{completed} in {}, on average {} at once. {}.",
+        millis(seconds * 1000.0),
+        number(concurrency),
+        tail(latency)
+    )
+}
+
+/// The result of the baseline, and the assumption that it rests on.
+pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<String> {
+    if !loads[0].servers.get(1).is_some_and(|second| second.is_baseline && second.cost.is_some()) {
+        return Vec::new();
+    }
+    let failed = match loads.iter().map(|load| load.servers[1].failed).sum::<u64>() {
+        0 => String::new(),
+        failed => format!(" Another {} failed.", number(failed as f64)),
+    };
+    let costs = |server: usize| loads.iter().flat_map(move |load| &load.servers[server].cost);
+    let [with, without] =
+        [0, 1].map(|server| bytes(costs(server).filter_map(|cost| cost.upstream_bytes).sum::<u64>() as f64));
+    let cache = if loads.iter().any(|result| result.load.warm) { "the warmed cache" } else { "the cache" };
+    let link = match (link.total, link.per_connection) {
+        (Some(total), _) => format!("The scenario limits it to {}/s.", bytes(total as f64)),
+        (None, Some(each)) => format!("The scenario limits each connection to {}/s.", bytes(each as f64)),
+        (None, None) => "It runs within the driver, so it is faster than a real one.".to_owned(),
+    };
+    let was_busy =
+        costs(1).any(|cost| cost.driver_busy_seconds.max(cost.machine_busy_seconds) as f64 > BUSY_PART * cost.seconds);
+    let busy = if was_busy { " The driver’s machine was fully busy." } else { "" };
+    vec![
+        format!("Without a cache: {}{failed}{busy}", reached(loads, 1)),
+        format!("The upstream sent {with} with {cache}, and {without} without. {link}"),
+    ]
 }
 
 pub(super) fn headline(loads: &[LoadResult]) -> String {
     let (result, first) = (&loads[0], &loads[0].servers[0]);
-    let (name, unit) = (&first.server, result.unit());
-    let Some(second) = result.servers.get(1) else {
-        // In an open loop the number of runners is only a limit.
-        let size = |load: &Load| match load.rate {
-            Some(rate) => format!("{} {unit} a second", number(rate)),
-            None if load.runners == 1 => "1 runner".to_owned(),
-            None => format!("{} runners", number(load.runners as f64)),
-        };
-        let runners = if loads.len() == 1 { size(&result.load) } else { format!("all {} loads", loads.len()) };
-        let slowest = loads.iter().filter_map(|load| Some(load.servers[0].latency_ms?.p99)).fold(0.0, f64::max);
-        return format!("Passed. {name} holds {runners}: 99 % of the {unit} took up to {}.", millis(slowest));
-    };
+    let name = &first.server;
+    let Some(second) = rival(result) else { return format!("Passed. {name} completed {}", reached(loads, 0)) };
     let failed_loads = |server: usize| loads.iter().filter(|load| load.servers[server].failed > 0).count();
     if let Some(worst) = (1..result.servers.len())
         .max_by_key(|other| failed_loads(*other))
@@ -95,7 +149,9 @@ pub(super) fn headline(loads: &[LoadResult]) -> String {
 pub(super) fn driver_limit(loads: &[LoadResult]) -> Option<String> {
     let was_busy = |seconds: fn(&Cost) -> u64| {
         let is_busy = |cost: &Cost| seconds(cost) as f64 > BUSY_PART * cost.seconds;
-        let busy = loads.iter().filter(|load| load.servers.iter().flat_map(|server| &server.cost).any(is_busy));
+        let busy = loads.iter().filter(|load| {
+            load.servers.iter().filter(|server| !server.is_baseline).flat_map(|server| &server.cost).any(is_busy)
+        });
         let names: Vec<_> = busy.map(|result| format!("“{}”", result.load.name)).collect();
         (!names.is_empty()).then(|| if names.len() > 3 { format!("{} loads", names.len()) } else { names.join(", ") })
     };
@@ -115,6 +171,8 @@ mod tests {
     use std::time::Duration;
 
     use roadstead_loadtest::driver::Sample;
+    use roadstead_loadtest::driver::scenario::Load;
+    use roadstead_loadtest::driver::units::Span;
     use roadstead_loadtest::puller::Tally;
 
     use super::*;
@@ -134,6 +192,23 @@ mod tests {
             measurement
         };
         [LoadResult { load: Load::default(), servers: ["A", "B"].into_iter().zip(servers).map(measure).collect() }]
+    }
+
+    #[test]
+    fn the_headline_has_the_load_that_was_reached_and_no_percentile_of_few_values() {
+        for (pulls, expected) in [
+            (99, "Passed. A completed 99 pulls in 1 s, on average 0.99 at once. The slowest took 10.0 ms."),
+            (100, "Passed. A completed 100 pulls in 1 s, on average 1.00 at once. 99 % took up to 10.0 ms."),
+        ] {
+            assert_eq!(headline(&measured(&[&[pulls]])).replace('\u{a0}', " "), expected);
+        }
+    }
+
+    #[test]
+    fn among_few_pulls_the_limit_applies_to_the_slowest() {
+        let mut loads = measured(&[&[20]]);
+        loads[0].load.max_p99 = Some(Span(Duration::from_millis(5)));
+        assert_eq!(missed_thresholds(&loads), ["The slowest took 10.0\u{a0}ms, and the limit is 5\u{a0}ms."]);
     }
 
     #[test]

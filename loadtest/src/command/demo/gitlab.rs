@@ -1,0 +1,42 @@
+//! A stand-in for GitLab's `GET /api/v4/job`, so that the jobs of the demo sign in as real ones do.
+
+use std::convert::Infallible;
+
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use serde_json::json;
+use tokio::net::TcpListener;
+
+/// The token contains all that the stand-in needs for its response.
+pub(super) fn job_token(project: &str, job: usize) -> String {
+    format!("glcbt-{job}-{project}")
+}
+
+/// Serves until the program ends. Returns the URL.
+pub(super) async fn start() -> std::io::Result<String> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?;
+    let service = service_fn(move |request| async move {
+        let job = describe_job(&request, &format!("http://{address}"));
+        let status = if job.is_some() { StatusCode::OK } else { StatusCode::UNAUTHORIZED };
+        let mut response = Response::new(job.unwrap_or_default());
+        *response.status_mut() = status;
+        Ok::<_, Infallible>(response)
+    });
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+        }
+    });
+    Ok(format!("http://{address}"))
+}
+
+fn describe_job(request: &Request<Incoming>, url: &str) -> Option<String> {
+    let token = request.headers().get("job-token")?.to_str().ok()?;
+    let (job, project) = token.strip_prefix("glcbt-")?.split_once('-')?;
+    let id: u64 = job.parse().ok()?;
+    Some(json!({ "id": id, "status": "running", "web_url": format!("{url}/{project}/-/jobs/{id}") }).to_string())
+}

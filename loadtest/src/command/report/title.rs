@@ -1,0 +1,41 @@
+//! The title of a report, from the settings that were in effect.
+
+use roadstead_loadtest::driver::scenario::Load;
+
+use super::format::{counted, millis, number};
+use super::results::LoadResult;
+
+pub(super) fn title(subject: &str, loads: &[LoadResult]) -> String {
+    let subject = if subject.is_empty() { "Load test" } else { subject };
+    if let [only] = loads {
+        return format!("{subject}: {}", settings(only));
+    }
+    let most = loads.iter().map(|result| result.load.runners).max().unwrap_or_default();
+    format!("{subject}: {} loads of up to {}", loads.len(), counted(most, "runners"))
+}
+
+fn settings(result: &LoadResult) -> String {
+    let Load { runners, rate, pulls, time, ramp, pause, .. } = result.load;
+    let unit = result.unit();
+    let [time, ramp, pause] = [time.unwrap_or_default(), ramp, pause]
+        .map(|span| (!span.0.is_zero()).then(|| millis(span.0.as_secs_f64() * 1000.0)));
+    let parts = [
+        rate.map(|rate| format!("{} {unit} a second", number(rate))),
+        // In an open loop the number of runners is only a limit.
+        Some(format!("{}{}", if rate.is_some() { "at most " } else { "" }, counted(runners, "runners"))),
+        pulls.map(|pulls| counted(pulls, unit)),
+        time.map(|time| format!("for {time}")),
+        ramp.map(|ramp| format!("ramp-up {ramp}")),
+        pause.filter(|_| rate.is_none()).map(|pause| format!("pauses of about {pause}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// All that the page says about the settings of a load.
+pub(super) fn description(result: &LoadResult) -> String {
+    let Load { name, client, warm, verify, .. } = &result.load;
+    let client = format!("{client:?}").to_lowercase();
+    let cache = if *warm { "warmed" } else { "not warmed" };
+    let digests = if *verify { "verified" } else { "not verified" };
+    format!("{name}: {}; client {client}, cache {cache}, digests {digests}", settings(result))
+}
