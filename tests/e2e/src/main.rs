@@ -13,6 +13,7 @@ mod load_driver;
 mod metric_names;
 mod monitoring;
 mod object_stores;
+mod pictures;
 mod provider;
 mod random_histories;
 mod signatures;

@@ -64,7 +64,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
     job("clients", Gate, "real clients, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
-        "not test(/^(cluster::trials|load_|monitoring|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|replace_each_other|real_processes_keep/) \
+        "not test(/^(cluster::trials|load_|monitoring|pictures|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|replace_each_other|real_processes_keep/) \
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
 
@@ -138,7 +138,7 @@ pub const JOBS: &[Job] = &[
     job("long-pages", Long, "each page at three widths in both themes, and the full first load test", &[
         TOOLS,
         BUILD_RELEASE,
-        long_e2e!("test(/^web_interface::|commands_of_the_page/)"),
+        long_e2e!("test(/^web_interface::|^pictures::|commands_of_the_page/)"),
     ]),
     job("long-clients", Long, "ten minutes of API requests, more Terraform histories, OpenTofu, all AWS trials", &[
         ".ci/tools e2e terraform",
@@ -158,6 +158,12 @@ pub const JOBS: &[Job] = &[
     job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|minio|replace_each_other/)")]),
     job("bench", Task, "a benchmark by name: scale, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
     job("compare", Task, "Roadstead against other caches; the arguments are those of loadtest/compare", &["loadtest/compare \"$@\""]),
+    job("pictures", Task, "take the pictures in docs/images again", &[
+        TOOLS,
+        "source .ci/lib/tools.sh; dpkg --status fonts-inter &>/dev/null || install_packages fonts-inter",
+        BUILD,
+        concat!(r#"ROADSTEAD_SCREENSHOTS="$PWD/docs/images" "#, e2e!("test(/^pictures::/)")),
+    ]),
     job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),
     job("golden", Task, "write the golden files and the generated pages again", &[
         "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current the_documentation_is_up_to_date",
