@@ -85,14 +85,19 @@ impl PullAuthorizer {
     /// Handles `/v2/`. Clients authenticate if this response is a challenge. Clients without credentials request a
     /// token for the registries with anonymous pulls. Invalid credentials are always refused, because `docker login`
     /// checks a password in this way.
+    ///
+    /// Once there are more tokens than the admin token, local clients are challenged too, although they need none. Otherwise docker
+    /// and podman would not send theirs, and their pulls would count as anonymous.
     pub(super) async fn ping(&self, registry: Option<RegistryId>, request: RequestHead<'_>) -> Result<(), PullError> {
         let RequestHead { head, client, .. } = request;
         let snapshot = self.snapshots.current();
         let registry = registry.and_then(|id| snapshot.registries.get(&id));
         let allows_anonymous =
             self.anonymous_pull.applies(head) || registry.is_some_and(|view| view.registry.anonymous_pull);
+        let asks_for_token = self.anonymous_pull == AnonymousPull::Local && snapshot.tokens.all().nth(1).is_some();
         let failure = match self.principal(&snapshot, head, client).await {
             Ok(Principal::Anonymous) if !allows_anonymous => AuthenticationFailure::SignIn(self.missing_credentials()),
+            Ok(Principal::Anonymous) if asks_for_token => AuthenticationFailure::SignIn(ChallengeReason::Missing),
             Ok(_) => return Ok(()),
             Err(failure) => failure,
         };

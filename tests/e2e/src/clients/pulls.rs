@@ -48,6 +48,19 @@ async fn plain_requests_get_what_the_upstream_has() {
     pull_in_all_states(Client::Http).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_local_pull_needs_no_token_but_counts_for_the_one_that_it_has() {
+    let sandbox = Sandbox::new();
+    let (_registry, _) = start_registry(&sandbox).await;
+    let _roadstead = sandbox.serve(AS_UPSTREAM);
+    sandbox.run("roadstead token create shop --output json | jq -r .token > token");
+    for (option, account) in [("--src-no-creds", "anonymous"), ("--src-creds ci:$(cat token)", "token:shop")] {
+        sandbox.run(&format!("skopeo copy --src-tls-verify=false {option} docker://{PREFIX}/{} dir:pulled", IMAGES[0]));
+        sandbox
+            .until(&format!("curl -sSf --oauth2-bearer $(cat token) http://{GATEWAY}/api/v1/usage | grep {account}"));
+    }
+}
+
 /// An image, and the result of a direct pull of it.
 struct Expected {
     by_tag: String,
