@@ -53,12 +53,29 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
         return None;
     }
     let list: Vec<String> = stored.iter().map(|upstream| described(&upstream.settings)).collect();
+    let unlisted: String = configured
+        .iter()
+        .filter(|upstream| !is_stored(upstream))
+        .filter_map(|upstream| unlisted_difference(upstream, stored, keyring))
+        .collect();
     Some(format!(
         "the configured upstreams {} differ from the stored ones and are ignored: --upstream, --cache-validity and [[upstream]] \
-         apply on the first start only. Stored: {}. To change them, use `roadstead upstream` or `roadstead apply`",
+         apply on the first start only. Stored: {}.{unlisted} To change them, use `roadstead upstream` or `roadstead apply`",
         differing.join(", "),
         if list.is_empty() { "none".to_owned() } else { list.join("; ") }
     ))
+}
+
+/// A sentence about an upstream that the warning lists exactly as it is configured.
+fn unlisted_difference(upstream: &InitialUpstream, stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
+    let configured = sealed(upstream, keyring).ok()?;
+    let alike = stored.iter().find(|stored| described(&stored.settings) == described(&configured))?;
+    let part = if configured.is_same_account(&alike.settings) {
+        "its rules or further settings, see `roadstead export`"
+    } else {
+        "its password"
+    };
+    Some(format!(" {} differs in {part}.", configured.name))
 }
 
 fn is_equal(upstream: &InitialUpstream, stored: &UpstreamSettings, keyring: &Keyring) -> bool {

@@ -78,6 +78,7 @@ async fn every_difference_is_reported_with_what_is_stored() {
         assert!(warning.contains("docker-hub=https://registry-1.docker.io (valid for 24h)"), "{warning}");
         assert!(warning.contains("mcr=https://mcr.microsoft.com (valid for 24h, as me)"), "{warning}");
         assert!(!warning.contains("hunter2"), "{warning}");
+        assert_eq!(warning.contains("mcr differs in its password"), number == changes.len() - 1, "{warning}");
     }
 }
 
