@@ -90,6 +90,22 @@ pub struct WarmUp {
     pub platforms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint32, tag = "3")]
     pub every_hours: u32,
+    #[prost(message, optional, tag = "4")]
+    pub last_run: ::core::option::Option<WarmUpRun>,
+}
+/// The result of a scheduled warm-up.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WarmUpRun {
+    #[prost(uint64, tag = "1")]
+    pub ended_at: u64,
+    #[prost(uint64, tag = "2")]
+    pub failed: u64,
+    /// The first images that failed.
+    #[prost(string, repeated, tag = "3")]
+    pub images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The error of each of them.
+    #[prost(string, repeated, tag = "4")]
+    pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The field that rows of registries and upstreams have in common.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

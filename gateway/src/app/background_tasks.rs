@@ -162,5 +162,11 @@ fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {
 
 fn warm_up_schedule(services: &Services) -> WarmUpSchedule {
     let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
-    WarmUpSchedule { warm_up: Arc::clone(&services.warm_up), session, snapshots, metrics: metrics.registries }
+    WarmUpSchedule {
+        warm_up: Arc::clone(&services.warm_up),
+        meta: Arc::clone(&services.meta),
+        session,
+        snapshots,
+        metrics: metrics.registries,
+    }
 }

@@ -7,7 +7,7 @@ use super::prefix::{BY_NUMBER, Prefix};
 use super::rule::RegistryRules;
 use crate::epoch::Revision;
 use crate::limits;
-pub use crate::pb::meta::v1::WarmUp;
+pub use crate::pb::meta::v1::{WarmUp, WarmUpRun};
 use crate::time::Timestamp;
 
 /// Longest region name: a DNS label, because region names appear in host names.
@@ -193,6 +193,13 @@ pub struct Registry {
     pub created_at: Timestamp,
     /// When its settings last changed.
     pub updated_at: Timestamp,
+}
+
+impl WarmUp {
+    /// Whether both download the same images at the same interval, whatever their last runs were.
+    pub fn has_settings_of(&self, other: &Self) -> bool {
+        self.images == other.images && self.platforms == other.platforms && self.every_hours == other.every_hours
+    }
 }
 
 impl Registry {

@@ -303,7 +303,8 @@ pub struct UpdateRegistry {
     /// With `Some(None)`, its prefix follows from its name.
     pub prefix: Option<Option<Prefix>>,
     pub official_images: Option<bool>,
-    /// The images that are downloaded regularly; `Some(None)` clears them.
+    /// The images that are downloaded regularly; `Some(None)` clears them. A value with `last_run` only records that
+    /// result, and is ignored if the registry has another list by now.
     pub warm_up: Option<Option<WarmUp>>,
     pub rules: Option<RegistryRules>,
     /// Refuses the change unless these are its rules.

@@ -8,7 +8,9 @@ use roadstead_access::authentication::Principal;
 use roadstead_api::Platform;
 use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::metrics::RegistryMetrics;
-use roadstead_proto::configuration::registry::{RegistryId, WarmUp as Scheduled};
+use roadstead_proto::configuration::registry::{RegistryId, WarmUp as Scheduled, WarmUpRun};
+use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -20,10 +22,14 @@ use crate::warm_up::{WarmUp, WarmUpError, WarmUpRequest};
 /// How often the gateway checks whether a warm-up is due.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 const HOUR: Duration = Duration::from_secs(3600);
+/// The result of a run is part of the configuration, which every gateway holds. The log has all failures in full.
+const FAILURES_KEPT: usize = 10;
+const ERROR_CHARACTERS_MAX: usize = 300;
 
 #[derive(Clone)]
 pub struct WarmUpSchedule {
     pub warm_up: Arc<WarmUp>,
+    pub meta: Arc<dyn MetaStore>,
     pub session: Arc<Session>,
     pub snapshots: Arc<Snapshots>,
     pub metrics: RegistryMetrics,
@@ -38,7 +44,7 @@ struct LastWarmUp {
 
 impl LastWarmUp {
     fn is_current(&self, scheduled: &Scheduled) -> bool {
-        self.scheduled == *scheduled && self.began.elapsed() < HOUR * scheduled.every_hours
+        self.scheduled.has_settings_of(scheduled) && self.began.elapsed() < HOUR * scheduled.every_hours
     }
 }
 
@@ -72,9 +78,15 @@ impl WarmUpSchedule {
         // The gateway itself needs no token.
         let request =
             WarmUpRequest { principal: &Principal::Anonymous, anonymous_pull: true, registry, platforms: &platforms };
-        let report_failure = |image: &str, error: WarmUpError| {
+        let mut run = WarmUpRun::default();
+        let mut report_failure = |image: &str, error: WarmUpError| {
             warn!(registry = %label, image, error = error.detail(), "an image could not be downloaded ahead: the next scheduled warm-up tries it again");
             self.metrics.warmed_up(registry, "failed");
+            run.failed += 1;
+            if run.images.len() < FAILURES_KEPT {
+                run.images.push(image.to_owned());
+                run.errors.push(error.to_string().chars().take(ERROR_CHARACTERS_MAX).collect());
+            }
         };
         let mut stored = Vec::new();
         for name in &scheduled.images {
@@ -83,15 +95,19 @@ impl WarmUpSchedule {
                 Err(error) => report_failure(name, error),
             }
         }
-        let mut warm = 0;
         for (name, image) in stored {
             if self.warm_up.is_deleted(&image).await {
                 report_failure(name, WarmUpError::Deleted);
             } else {
-                warm += 1;
                 self.metrics.warmed_up(registry, "stored");
             }
         }
-        info!(registry = %label, images = scheduled.images.len(), failed = scheduled.images.len() - warm, "a scheduled warm-up has ended");
+        info!(registry = %label, images = scheduled.images.len(), failed = run.failed, "a scheduled warm-up has ended");
+        run.ended_at = self.warm_up.clock.now().0;
+        let with_result = Scheduled { last_run: Some(run), ..scheduled.clone() };
+        let update = UpdateRegistry { warm_up: Some(Some(with_result)), ..UpdateRegistry::of(registry) };
+        if let Err(error) = self.meta.propose(Command::UpdateRegistry(update)).await {
+            warn!(registry = %label, %error, "the result of a warm-up could not be saved: the previous one is shown until the next run");
+        }
     }
 }

@@ -7,9 +7,9 @@ use roadstead_loadtest::index::Index;
 use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::cache::object::ObjectsQuery;
 use roadstead_proto::clock::Clock as _;
-use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::configuration::registry::{RegionId, RegistryId, WarmUp, WarmUpRun};
 use roadstead_proto::metadata::MetaStore as _;
-use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::query::Consistency;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
@@ -243,6 +243,25 @@ async fn a_scheduled_image_is_downloaded_without_a_request() {
     assert_eq!(office.world.upstream().counters().blob_gets(layer), 1);
     assert_eq!(office.maintainer().delete(PATH).await.status, 204);
     assert_eq!(office.reader().get(PATH).await.body["images"], json!([]));
+}
+
+#[tokio::test]
+async fn the_failures_of_a_scheduled_run_are_shown_until_the_list_changes() {
+    pause_time();
+    let office = ManagementWorld::open().await;
+    let images: Vec<_> = (0..12).map(|tag| format!("team/none:{tag}")).collect();
+    let save = async |images: &[String]| office.maintainer().put(PATH, json!({ "images": images })).await.body;
+    save(&images).await;
+    eventually("the run ends", async || office.reader().get(PATH).await.body["last_run"]["failed"] == 12).await;
+    let failures = save(&images).await["last_run"]["failures"].clone();
+    assert_eq!((failures.as_array().unwrap().len(), &failures[0]["image"]), (10, &json!("team/none:0")));
+    assert_eq!(save(&images[..1]).await["last_run"], Value::Null);
+
+    let platforms = vec!["linux/amd64".to_owned()];
+    let late_result = WarmUp { images, platforms, every_hours: 24, last_run: Some(WarmUpRun::default()) };
+    let update = UpdateRegistry { warm_up: Some(Some(late_result)), ..UpdateRegistry::of(RegistryId(1)) };
+    office.world.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
+    assert_eq!(office.reader().get(PATH).await.body["images"], json!(["team/none:0"]));
 }
 
 #[tokio::test]

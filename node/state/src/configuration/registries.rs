@@ -84,8 +84,15 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     if let Some(anonymous_pull) = update.anonymous_pull {
         registry.anonymous_pull = anonymous_pull;
     }
+    let is_run_result = matches!(&update.warm_up, Some(Some(new)) if new.last_run.is_some());
     if let Some(warm_up) = &update.warm_up {
-        registry.warm_up.clone_from(warm_up);
+        let is_same_list =
+            warm_up.as_ref().zip(before.warm_up.as_ref()).is_some_and(|(new, old)| new.has_settings_of(old));
+        // A late result must not bring back its list, and a list that is saved again keeps its result.
+        let applies = if is_run_result { is_same_list } else { !is_same_list };
+        if applies {
+            registry.warm_up.clone_from(warm_up);
+        }
     }
     registry.official_images = update.official_images.unwrap_or(before.official_images);
     registry.chosen_prefix = update.prefix.clone().unwrap_or(registry.chosen_prefix);
@@ -100,7 +107,9 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
         let links = links::of_registry(context, registry.id)?;
         links::check_open(context, &registry, links.iter().map(|link| link.upstream))?;
     }
-    registry.updated_at = context.counters.now;
+    if !is_run_result {
+        registry.updated_at = context.counters.now;
+    }
     size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
     store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
     prefixes::claim(context, &group, &registry)?;

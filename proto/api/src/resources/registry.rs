@@ -63,6 +63,9 @@ pub struct FullRegistry {
     pub mirrors: Vec<String>,
     /// Whether pulls without a prefix go to this virtual registry.
     pub default_mirror: bool,
+    /// The number of images that its last scheduled warm-up could not download.
+    #[serde(default)]
+    pub warm_up_failures: u64,
 }
 
 /// The position of an upstream in a registry.

@@ -1,11 +1,12 @@
 use roadstead_proto::configuration::registry as domain;
 use roadstead_proto::image::reference::{ImageReference, without_command};
+use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::Platform;
 use crate::spec::{FieldError, Spec, invalid};
+use crate::{Platform, Time};
 
 /// Images to download before a client pulls them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -37,6 +38,29 @@ pub struct ScheduledWarmUp {
     pub platforms: Vec<String>,
     /// Hours between two downloads.
     pub every_hours: u32,
+    /// The run of this list that ended last, in any region; absent until one has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_run: Option<WarmUpRun>,
+}
+
+/// The result of a scheduled warm-up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WarmUpRun {
+    /// When it ended.
+    pub ended_at: Time,
+    /// The number of images that could not be downloaded.
+    pub failed: u64,
+    /// The first 10 of them.
+    pub failures: Vec<WarmUpFailure>,
+}
+
+/// An image that a scheduled warm-up could not download.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WarmUpFailure {
+    /// The image, as the list has it.
+    pub image: String,
+    /// Why it could not be downloaded.
+    pub error: String,
 }
 
 /// How much of an image is stored. The last line of each image has a `digest` and all bytes, or an `error`.
@@ -124,7 +148,7 @@ impl WarmUpSpec {
         if !(1..=WARM_UP_HOURS_MAX).contains(&every_hours) {
             return Err(invalid("every_hours")(format!("must be 1 to {WARM_UP_HOURS_MAX}")));
         }
-        Ok(domain::WarmUp { images, platforms, every_hours })
+        Ok(domain::WarmUp { images, platforms, every_hours, last_run: None })
     }
 }
 
@@ -140,7 +164,17 @@ impl Spec for WarmUpSpec {
 
 impl From<&domain::WarmUp> for ScheduledWarmUp {
     fn from(warm_up: &domain::WarmUp) -> Self {
-        let domain::WarmUp { images, platforms, every_hours } = warm_up.clone();
-        Self { images, platforms, every_hours }
+        let domain::WarmUp { images, platforms, every_hours, last_run } = warm_up.clone();
+        let last_run = last_run.map(|run| WarmUpRun {
+            ended_at: Timestamp(run.ended_at).into(),
+            failed: run.failed,
+            failures: run
+                .images
+                .into_iter()
+                .zip(run.errors)
+                .map(|(image, error)| WarmUpFailure { image, error })
+                .collect(),
+        });
+        Self { images, platforms, every_hours, last_run }
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn digest() -> impl Strategy<Value = Digest> {
 
 pub(super) fn warm_up() -> impl Strategy<Value = WarmUp> {
     (vec("[a-z:]{1,9}", 0..3), vec("[a-z/]{1,9}", 0..3), any::<u32>())
-        .prop_map(|(images, platforms, every_hours)| WarmUp { images, platforms, every_hours })
+        .prop_map(|(images, platforms, every_hours)| WarmUp { images, platforms, every_hours, last_run: None })
 }
 
 pub(super) fn time() -> impl Strategy<Value = Timestamp> {

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::str::FromStr;
 use std::time::Duration;
 
-use roadstead_api::{ScheduledWarmUp, WARM_UP_IMAGES_MAX, WarmUpFields, WarmUpSpec, WarmedImage, v1};
+use roadstead_api::{ScheduledWarmUp, WARM_UP_IMAGES_MAX, WarmUpFields, WarmUpRun, WarmUpSpec, WarmedImage, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
@@ -13,7 +13,7 @@ use serde_json::json;
 use super::image_list::ImageList;
 use crate::error::ClientError;
 use crate::find::ImageNames;
-use crate::output::{Column, CommandOutput, ProgressLine, cell, optional, rows, size};
+use crate::output::{Column, CommandOutput, ProgressLine, cell, optional, rows, size, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Download images before a client pulls them
@@ -21,7 +21,7 @@ Download images before a client pulls them
 A name means what a pull of it from the registry gets, and each tag is checked with its upstream. Files can be lists with one \
 image per line, compose files, Kubernetes manifests, pipelines of GitLab CI and GitHub Actions, and Dockerfiles. Folders are \
 searched for these; - reads standard input. Without an image, the command \
-shows the images that are downloaded regularly.";
+shows the images that are downloaded regularly, and the result of the last run.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -86,15 +86,29 @@ fn whole_hours(text: &str) -> Result<u32, String> {
 }
 
 fn scheduled(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
-    let ScheduledWarmUp { images, platforms, every_hours } = &*warm_up;
+    let ScheduledWarmUp { images, platforms, every_hours, last_run } = &*warm_up;
     let mut text: String = images.iter().map(|image| format!("{}\n", cell(image))).collect();
     if images.is_empty() {
         text.push_str("No images are downloaded regularly.\n");
     } else {
         let platforms = platforms.iter().map(cell).collect::<Vec<_>>().join(", ");
         text.push_str(&format!("\nDownloaded every {every_hours} hours for {platforms}.\n"));
+        text.push_str(&last_run.as_ref().map_or_else(|| "The first run has not ended yet.\n".to_owned(), result_of));
     }
     CommandOutput::new(text, warm_up.into_json())
+}
+
+fn result_of(run: &WarmUpRun) -> String {
+    let ended = time(&run.ended_at);
+    if run.failed == 0 {
+        return format!("The last run ({ended}) stored all of them.\n");
+    }
+    let mut text = format!("In the last run ({ended}), {} of them failed:\n", run.failed);
+    text.extend(run.failures.iter().map(|failure| format!("  {}: {}\n", cell(&failure.image), cell(&failure.error))));
+    if run.failed > run.failures.len() as u64 {
+        text.push_str("The gateway's log has the others.\n");
+    }
+    text
 }
 
 /// Returns the result of each image.

@@ -79,7 +79,12 @@ fn failed(call: &MaintenanceCall, image: String, error: &WarmUpError) -> WarmedI
 }
 
 fn reply(registry: &Registry) -> Result<Reply, ApiError> {
-    let none = || ScheduledWarmUp { images: Vec::new(), platforms: Vec::new(), every_hours: WARM_UP_HOURS_DEFAULT };
+    let none = || ScheduledWarmUp {
+        images: Vec::new(),
+        platforms: Vec::new(),
+        every_hours: WARM_UP_HOURS_DEFAULT,
+        last_run: None,
+    };
     Reply::json(&registry.warm_up.as_ref().map_or_else(none, ScheduledWarmUp::from))
 }
 

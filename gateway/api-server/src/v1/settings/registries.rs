@@ -40,6 +40,7 @@ fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry)
         rules: Rule::of_registry(&registry.rules),
         mirrors: mirrors(configuration, registry),
         default_mirror: call.services.mirror_registry == Some(registry.id),
+        warm_up_failures: registry.warm_up.as_ref().and_then(|list| list.last_run.as_ref()).map_or(0, |run| run.failed),
     }
 }
 
