@@ -50,6 +50,8 @@ pub struct HttpResponse {
     pub headers: HeaderMap,
     /// The address of the server. Unknown behind a proxy.
     pub remote: Option<IpAddr>,
+    /// The certificate of the server (DER). `None` without TLS.
+    pub certificate: Option<Box<[u8]>>,
     /// The body. Each item arrives within the transport's idle timeout after the one before.
     pub body: BoxStream<'static, Result<Bytes, ExchangeError>>,
 }

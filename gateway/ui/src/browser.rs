@@ -53,6 +53,16 @@ impl Browser {
         shell_word(self.host())
     }
 
+    /// What clients need for this address. `None` with TLS.
+    pub fn plain_http_advice(&self) -> Option<&'static str> {
+        let is_loopback = ["localhost", "127.", "[::1]"].iter().any(|start| self.host().starts_with(start));
+        (!self.is_secure()).then_some(if is_loopback {
+"This address works only on this machine. It has no TLS, so podman needs `--tls-verify=false`."
+} else {
+"This address has no TLS, so docker needs it in `insecure-registries`, and podman needs `--tls-verify=false`."
+})
+    }
+
     /// The path and query of the request.
     pub fn target(&self) -> &str {
         self.uri.path_and_query().map_or("/ui/", |target| target.as_str())
@@ -77,7 +87,7 @@ impl Browser {
         HeaderValue::from_str(&cookie).expect("the value is escaped")
     }
 
-    fn is_secure(&self) -> bool {
+    pub fn is_secure(&self) -> bool {
         self.base_url.starts_with("https:")
     }
 

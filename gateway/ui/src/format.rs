@@ -78,6 +78,29 @@ pub fn span(seconds: impl Borrow<u64>) -> String {
     }
 }
 
+/// `$0.03`, `$1,204`, `CHF 12`. Less than a cent is not rounded to nothing.
+pub fn money(amount: f64, currency: &str) -> String {
+    match amount {
+        ..=0.0 => "–".to_owned(),
+        ..0.01 => format!("<\u{a0}{}", with_currency("0.01", currency)),
+        ..10.0 => with_currency(&format!("{amount:.2}"), currency),
+        _ => with_currency(&count(amount.round() as u64), currency),
+    }
+}
+
+pub fn with_currency(number: &str, currency: &str) -> String {
+    let space = if currency.ends_with(char::is_alphabetic) { "\u{a0}" } else { "" };
+    format!("{currency}{space}{number}")
+}
+
+/// An account or a team of the API, with its name first: `token:shop` is `shop (token)`.
+pub fn account(account: impl AsRef<str>) -> String {
+    match account.as_ref().split_once(':') {
+        Some((kind @ ("token" | "job" | "person"), name)) => format!("{name} ({kind})"),
+        _ => account.as_ref().to_owned(),
+    }
+}
+
 /// `a`, `a and b`, `a, b and c`.
 pub fn list<T: Borrow<str>>(items: &[T]) -> String {
     match items {
@@ -178,6 +201,15 @@ impl LocalClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn money_has_its_currency_first_and_is_never_zero() {
+        for (amount, currency, expected) in
+            [(0.0, "$", "–"), (0.001, "$", "< $0.01"), (0.03, "$", "$0.03"), (1204.4, "CHF", "CHF 1,204")]
+        {
+            assert_eq!(money(amount, currency).replace('\u{a0}', " "), expected);
+        }
+    }
 
     #[test]
     fn numbers_read_as_the_design_writes_them() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use askama::{DynTemplate, Template};
 use axum::response::{Html, IntoResponse as _};
 use http::header::SET_COOKIE;
-use roadstead_api::Caller;
+use roadstead_api::{Caller, Role};
 
 use crate::assets;
 use crate::browser::{Browser, NOTICE, THEME};
@@ -13,7 +13,7 @@ use crate::components::Sign;
 use crate::error::Result;
 
 /// The labels of the menu, and the first path segments of their pages. The first segment is the link.
-pub const MENU: [(&str, &[&str]); 8] = [
+const MENU: [(&str, &[&str]); 8] = [
     ("Overview", &[""]),
     ("Registries", &["registries", "upstreams"]),
     ("Images", &["images"]),
@@ -23,6 +23,16 @@ pub const MENU: [(&str, &[&str]); 8] = [
     ("Audit log", &["audit"]),
     ("Settings", &["settings"]),
 ];
+
+/// The entries of the menu that are of use to the role of the caller.
+pub fn menu(caller: &Caller) -> Vec<(&'static str, &'static [&'static str])> {
+    let is_shown = |segment| match segment {
+        "cluster" => caller.role == Role::Admin,
+        "audit" => caller.role != Role::Reader,
+        _ => true,
+    };
+    MENU.into_iter().filter(|(_, segments)| is_shown(segments[0])).collect()
+}
 
 #[derive(Template)]
 #[template(path = "layout.html")]

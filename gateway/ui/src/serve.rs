@@ -108,7 +108,7 @@ impl WebInterface {
         if is_form {
             let limit = if signed_in.is_some() { FORM_MAX } else { PUBLIC_FORM_MAX };
             let Ok(Ok(form)) = tokio::time::timeout(FORM_TIMEOUT, axum::body::to_bytes(body, limit)).await else {
-                let message = format!("The form is incomplete, or larger than {} KiB.", limit / 1024);
+                let message = format!("The form is incomplete, or larger than {}.", crate::format::bytes(limit as u64));
                 return Err(PageError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
             };
             browser.form = Fields::parse(&form);

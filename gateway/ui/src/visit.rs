@@ -63,6 +63,11 @@ impl Visit {
         self.is_admin() || (self.is_maintainer() && self.caller.group_id == group)
     }
 
+    /// Whether an upstream belongs to another group, so that the visitor does not see its cache.
+    pub fn is_foreign(&self, upstream: &FullUpstream) -> bool {
+        !self.is_admin() && upstream.common.group_id != self.caller.group_id
+    }
+
     /// The first 2,000 entries of a list.
     pub async fn list<T: DeserializeOwned>(&self, request: Request<Vec<T>>) -> Result<Vec<T>> {
         Ok(self.api.list(request, LIST_MAX).await?.entries)

@@ -50,8 +50,8 @@ async function story({ newPage, inspect, step }) {
     assert.equal(pulled("data"), original);
     await goToDay(0);
     await reloadUntil("by 2 of 2 teams");
-    await click("token:shop");
-    await headline("“token:shop” has 1 image to replace.");
+    await click("shop (token)");
+    await headline("The token “shop” has 1 image to replace.");
   });
   const teamPage = page.url();
 
@@ -86,7 +86,7 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "registry-rules");
     assert.equal(pulled("shop"), original);
     await page.goto(teamPage);
-    await headline(/“token:shop” has 1.image to replace by \d+ \w+/);
+    await headline(/The token “shop” has 1.image to replace by \d+ \w+/);
     await inspect(page, "team-with-date");
   });
 
@@ -96,11 +96,11 @@ async function story({ newPage, inspect, step }) {
     const hardened = run(`podman pull -q --tls-verify=false --authfile data/config.json ${HOST}/all/dhi.io/python:3.13`);
     assert.deepEqual([pulled("shop"), pulled("data")], [hardened, original]);
     await page.goto(teamPage);
-    await headline("“token:shop” has no image to replace.");
+    await headline("The token “shop” has no image to replace.");
     await inspect(page, "team-replaced");
     await click("Adoption");
     await inspect(page, "adoption-rules");
-    await click("token:shop");
+    await click("shop (token)");
     await click("7 days");
     await reloadUntil(/100.% of its pulls in the last 7 days used hardened images/);
     await inspect(page, "team-done");

@@ -93,6 +93,8 @@ async function story({ newPage, inspect, step }) {
     await password.fill("secret");
     await page.keyboard.press("Tab");
     await headline("“dhi” answers and lets us in.");
+    await page.locator("#test").getByText(/^until \d+ \w+ \d{4}$/).waitFor();
+    await inspect(page, "upstream-tested");
     const startsATest = await page.locator("#field-url").evaluate((field) => {
       let hasArrived = false;
       field.addEventListener("change", () => (hasArrived = true));
@@ -111,7 +113,7 @@ async function story({ newPage, inspect, step }) {
     await page.getByText("The first pull has arrived").waitFor();
     pulls(2, "python:3.13");
     await page.reload();
-    await headline("Everything works.");
+    await headline(/The cache saved|Roadstead has served/);
     await page.locator(".chart").hover();
     await page.locator(".reading").waitFor();
     await inspect(page, "overview-well");
@@ -162,7 +164,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("all other pages", async () => {
     const settings = await page.goto("/ui/settings").then(() => page.locator(".filters a").evaluateAll((links) => links.map((link) => link.pathname)));
-    const others = ["adoption", "adoption/team?name=anonymous", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "gone"];
+    const others = ["adoption", "adoption/team?name=anonymous", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "help", "gone"];
     for (const path of [...others.map((path) => `/ui/${path}`), ...settings]) {
       assert.equal((await page.goto(path)).status(), path === "/ui/gone" ? 404 : 200, path);
       await inspect(page, path.slice("/ui/".length).replace(/\W+/g, "-"));
@@ -209,7 +211,8 @@ async function story({ newPage, inspect, step }) {
     await click("Registries");
     await page.getByText("Changing it takes the role maintainer.").waitFor();
     assert.equal(await page.locator("main form[method=post]").count(), 0);
-    await click("Audit log");
+    assert.equal(await page.getByRole("link", { name: "Audit log" }).count(), 0);
+    await page.goto("/ui/audit");
     await headline("You may not do this.");
     await inspect(page, "denied");
   });

@@ -140,7 +140,13 @@ pub(crate) fn received(response: Option<StreamedResponse>) -> Result<HttpRespons
         };
         Some((chunk, body))
     });
-    Ok(HttpResponse { status: head.status, headers: head.headers, remote: None, body: body.fuse().boxed() })
+    Ok(HttpResponse {
+        status: head.status,
+        headers: head.headers,
+        remote: None,
+        certificate: None,
+        body: body.fuse().boxed(),
+    })
 }
 
 /// Records the end of a body, also if the gateway drops it.

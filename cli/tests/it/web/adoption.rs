@@ -13,7 +13,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     let world = World::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
-    assert_eq!(admin.open("/ui/adoption").await.headline(), "No upstream of a registry is marked as hardened.");
+    assert_eq!(admin.open("/ui/adoption").await.headline(), "No upstream of your registries is marked as hardened.");
 
     let hardened = Upstream::start(Config::default()).await.unwrap();
     hardened.push("demo", "1-debian13", &world.image);

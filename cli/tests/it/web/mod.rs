@@ -8,6 +8,7 @@ mod protection;
 mod registries;
 mod settings;
 mod sign_in;
+mod two_teams;
 mod upstreams;
 
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};

@@ -21,7 +21,7 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
     assert_eq!(add("save").await.headline(), "“down” cannot be reached with these settings.");
     assert_eq!(admin.open("/ui/registries/1").await.headline(), "“default” asks 1 upstream.");
     assert_eq!(add("force").await.location, "/ui/registries/1");
-    assert_eq!(admin.open("/ui/registries/1").await.headline(), "“default” asks 2 upstreams.");
+    assert_eq!(admin.open("/ui/registries/1").await.headline(), "“default” asks 2 upstreams. One fails.");
 }
 
 #[tokio::test(flavor = "multi_thread")]

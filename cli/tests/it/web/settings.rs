@@ -47,7 +47,10 @@ async fn the_visitor_who_replaces_the_admin_token_stays_signed_in() {
     assert_ne!(shown_token(&response.text().await.unwrap()), world.admin_token());
     assert!(admin.open(TOKENS).await.location.starts_with("/ui/sign-in"));
     admin.cookie = cookie;
-    assert_eq!(admin.open(TOKENS).await.headline(), "1 token is valid.");
+    assert_eq!(
+        admin.open(TOKENS).await.headline(),
+        "Only the admin token exists. Create others for pulls and colleagues."
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,6 +72,7 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:2")]).await;
     assert_eq!(admin.open("/ui/settings/gitlab").await.headline(), "Jobs of 127.0.0.1:2 are accepted by 1 rule.");
 
+    admin.send("/ui/registries/2/delete", &[("confirmed", "shop")]).await;
     let refused = admin.send("/ui/settings/groups/2/delete", &[("confirmed", "yes")]).await;
     assert!(refused.html.contains("The group “shop” is still named by a claim rule"), "{}", refused.html);
 }

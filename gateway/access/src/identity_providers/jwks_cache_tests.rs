@@ -27,6 +27,7 @@ impl HttpExchange for Documents {
             status,
             headers: HeaderMap::new(),
             remote: None,
+            certificate: None,
             body: futures::stream::iter(chunks).boxed(),
         })
     }

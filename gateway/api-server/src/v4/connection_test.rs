@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_api::{ConnectionTest, ConnectionTestFields, check_auth, v4};
+use roadstead_api::{ConnectionDetails, ConnectionTest, ConnectionTestFields, check_auth, v4};
 use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -43,13 +43,13 @@ const NO_REGISTRY: &str = "Connection timeout: no registry answers there; the ga
 
 fn test_result(tested: &Result<(), UpstreamFault>) -> ConnectionTest {
     match tested {
-        Ok(()) => ConnectionTest { success: true, result: None },
+        Ok(()) => ConnectionTest { success: true, result: None, details: None },
         Err(fault) => failed(&described(fault)),
     }
 }
 
 fn failed(reason: &str) -> ConnectionTest {
-    ConnectionTest { success: false, result: Some(format!("Error: {reason}")) }
+    ConnectionTest { success: false, result: Some(format!("Error: {reason}")), details: None }
 }
 
 fn described(fault: &UpstreamFault) -> String {
@@ -96,7 +96,7 @@ async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Re
     fields.apply(&mut settings)?;
     settings.credentials = pair.map(|pair| pair.seal(&call.services.keyring)).transpose()?;
     check_auth(None, &settings, call.caller.role)?;
-    run(call, Target { group: group.id, stored: None, settings }).await
+    run(call, Target { group: group.id, stored: None, settings, with_details: fields.details == Some(true) }).await
 }
 
 async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
@@ -122,7 +122,16 @@ async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result
     if let Some(url) = &other {
         permitted_address(&call, url).await?;
     }
-    run(call, Target { group: upstream.group, stored: Some(upstream.id), settings }).await
+    run(
+        call,
+        Target {
+            group: upstream.group,
+            stored: Some(upstream.id),
+            settings,
+            with_details: fields.details == Some(true),
+        },
+    )
+    .await
 }
 
 /// Refuses a closed IP address. A host name is not resolved here: if a name at a closed address gave 400 and an unknown
@@ -140,6 +149,7 @@ struct Target {
     /// `None` if the upstream does not exist yet.
     stored: Option<UpstreamId>,
     settings: UpstreamSettings,
+    with_details: bool,
 }
 
 /// Runs in its own task, so that the test is recorded and counts as running even if the client disconnects.
@@ -149,7 +159,7 @@ async fn run(call: SettingsCall, target: Target) -> Result<Reply, ApiError> {
 }
 
 async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
-    let Target { group, stored, settings } = target;
+    let Target { group, stored, settings, with_details } = target;
     let upstream = Upstream {
         id: UNSAVED_UPSTREAM,
         group,
@@ -173,7 +183,7 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
     let key = (call.caller.group, call.caller.role == Role::Reader);
     let turn = call.services.connection_tests.take(&key);
     let (result, is_for_admins) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
-        Ok(_turn) => connect(call, &view).await,
+        Ok(_turn) => connect(call, &view, with_details).await,
         Err(_) => (failed("not tested: too many connection tests are running; try again in a moment"), false),
     };
     // The maintainers of the group read the audit log.
@@ -184,7 +194,7 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
 }
 
 /// Also returns whether the result shows more than other callers would see.
-async fn connect(call: &SettingsCall, view: &UpstreamView) -> (ConnectionTest, bool) {
+async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -> (ConnectionTest, bool) {
     let client = &call.services.client;
     let hides_ports = call.caller.role != Role::Admin
         && on_behalf_of(Some(call.caller.group), client.reveals_network(&view.upstream.settings.url)).await;
@@ -192,12 +202,21 @@ async fn connect(call: &SettingsCall, view: &UpstreamView) -> (ConnectionTest, b
     let reach =
         if hides_ports || call.caller.role == Role::Admin { NetworkReach::Opened } else { NetworkReach::public() };
     // Enforced during the test, because a name that was public a moment ago may now resolve to an internal address.
-    let tested = reach.limit(connection_test::run(client, view, &deadline)).await;
-    let Err(fault) = &tested else { return (test_result(&tested), false) };
+    let tested = reach.clone().limit(connection_test::run(client, view, &deadline)).await;
+    let mut result = test_result(&tested);
+    if with_details && matches!(tested, Ok(()) | Err(UpstreamFault::CredentialsRefused(_))) {
+        let probe = reach.limit(connection_test::probe(client, view, &deadline)).await;
+        result.details = probe.map(|probe| ConnectionDetails {
+            address: probe.address.filter(|_| !hides_ports).map(|address| address.to_string()),
+            response_ms: u64::try_from(probe.response_time.as_millis()).unwrap_or(u64::MAX),
+            certificate_expires_at: probe.certificate_expires_at.map(Into::into),
+        });
+    }
+    let Err(fault) = &tested else { return (result, false) };
     // The operator needs the exact cause, which the caller must not learn.
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
     if !hides_ports || is_answer(fault) {
-        return (test_result(&tested), call.caller.role == Role::Admin && !is_answer(fault));
+        return (result, call.caller.role == Role::Admin && !is_answer(fault));
     }
     if matches!(fault, UpstreamFault::ForeignRealm(_)) {
         // A registry has answered. This text names the setting, but not the host.
@@ -222,7 +241,7 @@ mod tests {
             (status(StatusCode::SERVICE_UNAVAILABLE), "Error: 503 - Service Unavailable"),
             (UpstreamFault::Timeout(Duration::from_secs(1)), "Error: Connection timeout"),
         ] {
-            let expected = ConnectionTest { success: false, result: Some(expected.to_owned()) };
+            let expected = ConnectionTest { success: false, result: Some(expected.to_owned()), details: None };
             assert_eq!(test_result(&Err(fault)), expected);
         }
         assert_eq!(serde_json::to_string(&test_result(&Ok(()))).unwrap(), r#"{"success":true}"#);

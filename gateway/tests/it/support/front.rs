@@ -98,7 +98,13 @@ impl HttpExchange for Front {
         };
         let headers = HeaderMap::from_iter(header.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())));
         let body = futures::stream::iter((request.method == Method::GET).then(|| Ok(Bytes::from(body)))).boxed();
-        Ok(HttpResponse { status: StatusCode::from_u16(status).unwrap(), headers, remote: None, body })
+        Ok(HttpResponse {
+            status: StatusCode::from_u16(status).unwrap(),
+            headers,
+            remote: None,
+            certificate: None,
+            body,
+        })
     }
 
     async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {

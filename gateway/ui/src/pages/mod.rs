@@ -3,8 +3,8 @@
 mod adoption;
 mod audit;
 mod cluster;
+mod help;
 mod images;
-mod keyboard_shortcuts;
 mod live;
 mod overview;
 mod registries;
@@ -32,5 +32,5 @@ pub fn routes(backend: &Backend) -> Router {
         .merge(cluster::routes())
         .merge(adoption::routes())
         .merge(settings::routes())
-        .merge(keyboard_shortcuts::routes())
+        .merge(help::routes())
 }

@@ -82,14 +82,21 @@ async fn page(visit: &Visit, registry: &FullRegistry, values: &Fields, refusal: 
             trial => tried = Some((query.rule, trial.ok())),
         }
         let former = Rule::displaced(&registry.rules, rule).map(|former| short(&former.to_string()));
-        notes.extend(former.map(|former| State::new(Sign::Warn, format!("It takes the place of “{former}”."))));
+        let note = former.map(|former| {
+            if former == short(&rule.to_string()) {
+                "The registry has this rule already. Adding it again only changes what clients read.".to_owned()
+            } else {
+                format!("It takes the place of “{former}”.")
+            }
+        });
+        notes.extend(note.map(|note| State::new(Sign::Warn, note)));
         notes.extend((rule.effect == domain::Effect::Deny).then(|| State::new(Sign::Warn, MIRRORS_GO_PAST)));
     }
     if values
         .parsed("lacks")
         .is_some_and(|id: u64| registry.registry_upstreams.iter().all(|link| link.upstream_id != id))
     {
-        let text = "This registry does not have the upstream of the hardened image. Add it first, or pulls of that image fail.";
+        let text = "This registry does not have the upstream of the hardened image. Pulls of that image fail until it is added.";
         notes.push(State::new(Sign::Warn, text));
     }
     let form = error.map_or_else(|| Ok(Form::new(values.clone())), |error| Form::refused(values, error))?;
@@ -146,8 +153,9 @@ impl RulePage<'_> {
         let (registry, image) = (&self.registry.common.name, self.form.values.text("image"));
         let digest = format::short_id(self.form.values.text("digest"));
         match self.effect {
+            _ if !self.may_add() => (format!("Try a rule for “{registry}”."), "A trial changes nothing."),
             "pin" => (
-                format!("Put {image} back to {digest}."),
+                format!("Pin {image} to {digest}."),
                 "Within seconds, all pulls of the tag get this digest. Running pulls finish.",
             ),
             "release" => (

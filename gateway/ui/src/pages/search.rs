@@ -8,20 +8,21 @@ use roadstead_api::{FullRegistry, FullUpstream, Image, ImageQuery, v1};
 use roadstead_proto::image::reference::ImageReference;
 use roadstead_proto::records::story::search_terms::is_request_id;
 
-use super::images::{self, with_reference};
+use super::images::{self, SharedImages, with_reference};
 use super::why;
 use crate::components::ImageName;
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::count;
-use crate::layout::MENU;
+use crate::layout::menu;
 use crate::search_text::SearchText;
 use crate::visit::Visit;
 
 /// Most hits of one kind.
 const HITS_MAX: usize = 6;
 /// Pages that the menu does not have.
-const OTHER_PAGES: [(&str, &str); 2] = [("Why did my pull fail?", "/ui/why"), ("Keys", "/ui/keys")];
+const OTHER_PAGES: [(&str, &str); 2] =
+    [("Why did my pull fail?", "/ui/why"), ("Help, documentation and keyboard shortcuts", "/ui/help")];
 
 pub fn routes() -> Router {
     Router::new().route("/ui/search", get(show).post(show))
@@ -92,7 +93,7 @@ async fn show(visit: Visit) -> Result {
 
 async fn search(visit: &Visit, text: &str) -> Result<Hits> {
     let mut found = match SearchText::parse(text) {
-        SearchText::Word("") => pages(""),
+        SearchText::Word("") => pages(visit, ""),
         SearchText::Word(word) => return by_word(visit, word).await,
         SearchText::Image(image) => vec![by_reference(visit, &image).await?],
         SearchText::Prose(text) => by_name(visit, text).await?,
@@ -120,6 +121,14 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
         let label = format!("All {} images with “{word}”", count(cached.matching.all));
         found.push(Hit::new(Fields::default().with("q", word).link("/ui/images"), label, "list"));
     }
+    let shared = SharedImages::read(visit, word).await?;
+    found.extend(
+        shared
+            .rows
+            .iter()
+            .take(HITS_MAX)
+            .map(|row| Hit::image(&row.name, row.usage.registry_id, &format!("from {}", row.upstream))),
+    );
     let mut offers: Vec<Hit> = cached.similar.iter().map(|name| Hit::image(name, None, "did you mean this?")).collect();
     if let Ok(image) = word.parse::<ImageReference>() {
         let named = by_reference(visit, &image).await?;
@@ -131,8 +140,10 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     Ok(Hits { found, offers })
 }
 
-fn pages(lower: &str) -> Vec<Hit> {
-    let menu = MENU.iter().map(|(label, segments)| Hit::new(format!("/ui/{}", segments[0]), label, "page"));
+fn pages(visit: &Visit, lower: &str) -> Vec<Hit> {
+    let menu = menu(&visit.caller)
+        .into_iter()
+        .map(|(label, segments)| Hit::new(format!("/ui/{}", segments[0]), label, "page"));
     let others = OTHER_PAGES.iter().map(|(label, link)| Hit::new(link, label, "page"));
     menu.chain(others).filter(|hit| hit.label.to_lowercase().contains(lower)).collect()
 }
@@ -147,11 +158,9 @@ async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
         |one: &FullRegistry| Hit::new(format!("/ui/registries/{}", one.common.id), &one.common.name, "registry");
     let upstream =
         |one: &FullUpstream| Hit::new(format!("/ui/upstreams/{}", one.common.id), &one.common.name, "upstream");
-    // An upstream of another group has no page.
-    let own = upstreams.iter().filter(|one| visit.is_admin() || one.common.group_id == visit.caller.group_id);
-    let mut hits = pages(&lower);
+    let mut hits = pages(visit, &lower);
     hits.extend(registries.iter().map(registry).filter(matches).take(HITS_MAX));
-    hits.extend(own.map(upstream).filter(matches).take(HITS_MAX));
+    hits.extend(upstreams.iter().map(upstream).filter(matches).take(HITS_MAX));
     Ok(hits)
 }
 
@@ -186,5 +195,6 @@ async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
     let registry = upstreams.iter().filter(serves_host).find_map(|upstream| upstream.registry_upstreams.first());
     let host = image.namespace.as_ref().filter(|host| registry.is_some() && !host.as_str().contains(':'));
     let repository = host.map_or_else(|| image.repository.to_string(), |host| format!("{host}/{}", image.repository));
-    Ok(Hit::image(&name(&repository), registry.map(|link| link.registry_id), "not cached"))
+    let note = if upstreams.iter().any(|upstream| visit.is_foreign(upstream)) { "image" } else { "not cached" };
+    Ok(Hit::image(&name(&repository), registry.map(|link| link.registry_id), note))
 }

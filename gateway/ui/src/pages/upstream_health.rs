@@ -42,6 +42,7 @@ impl UpstreamHealth {
                 .then_some((index.min(47), if is_outage { "f-bad" } else { "f-warn" }))
         };
         let requests: u64 = own.iter().map(|period| period.upstream_requests).sum();
+        let faults: u64 = own.iter().map(|period| period.upstream_faults).sum();
         let waited =
             own.iter().filter_map(|period| Some(period.mean_response_seconds? * period.upstream_requests as f64));
         let state = match (&upstream.failure, &upstream.pull_limit) {
@@ -52,6 +53,7 @@ impl UpstreamHealth {
                 State::new(Sign::Warn, format!("{} left", counted(limit.remaining, "pull")))
             }
             _ if requests == 0 => State::new(Sign::Waiting, "not asked"),
+            _ if faults >= requests => State::new(Sign::Waiting, "failed earlier"),
             _ => State::new(Sign::Well, "answers"),
         };
         Self {

@@ -68,7 +68,7 @@ impl HttpExchange for Redirecting {
             _ => (StatusCode::OK, HeaderMap::new()),
         };
         let body = futures::stream::iter([Ok(Bytes::from_static(b"{\"token\":\"a\"}"))]).boxed();
-        Ok(HttpResponse { status, headers, remote: Some([192, 0, 2, 2].into()), body })
+        Ok(HttpResponse { status, headers, remote: Some([192, 0, 2, 2].into()), certificate: None, body })
     }
 
     async fn check_address(&self, _: &UpstreamUrl) -> Result<(), ForbiddenAddress> {

@@ -5,16 +5,20 @@
 //! `/v2/` with the password. It requests no image, so that a missing one is not mistaken for a wrong password. It uses neither the
 //! token cache nor the circuit breakers, because only the upstream's current answer counts.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use http::StatusCode;
+use http::{HeaderMap, Method, StatusCode};
 use roadstead_base::limits::concurrency::{Requester, Requesters};
 use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_proto::certificate_expiry::expiry;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::time::Timestamp;
+use tokio::time::Instant;
 
 use crate::authentication::refused_password_backoff::{UNSAVED_UPSTREAM, UpstreamAccount};
 use crate::authentication::sign_in::ping;
-use crate::client::UpstreamClient;
+use crate::client::{Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault};
 use crate::health::by_source::Circuit;
 use crate::requests::deadline::Deadline;
@@ -46,6 +50,27 @@ pub async fn run(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadli
     client.guard.record_accepted(&UpstreamAccount::of(view));
     client.breakers.record_recovery(view, client.clock.monotonic());
     Ok(())
+}
+
+/// What one request shows about the connection to an upstream.
+pub struct ConnectionProbe {
+    /// Unknown behind a proxy.
+    pub address: Option<IpAddr>,
+    pub response_time: Duration,
+    pub certificate_expires_at: Option<Timestamp>,
+}
+
+/// Requests `/v2/` without credentials, and follows no redirect. `None` if no response arrives.
+pub async fn probe(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadline) -> Option<ConnectionProbe> {
+    let url = view.upstream.settings.url.api("");
+    let hop = Hop { method: Method::GET, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
+    let began = Instant::now();
+    let response = client.send(view, hop, None, deadline).await.ok()?;
+    Some(ConnectionProbe {
+        address: response.remote,
+        response_time: began.elapsed(),
+        certificate_expires_at: response.certificate.as_deref().and_then(|der| expiry(&der.into())),
+    })
 }
 
 /// Requests `/v2/` without credentials, for the `Date` of the response. An upstream that has asked for a pause gets no request.

@@ -15,7 +15,12 @@ async fn a_body_is_checked_against_its_headers_and_the_limit() {
         headers.insert(CONTENT_LENGTH, HeaderValue::from_static(length));
         let body = futures::stream::iter(chunks).map(|chunk| Ok(Bytes::from_static(chunk))).boxed();
         let buffer = Buffer::new(&Arc::default(), BufferOwner::Group(GroupId(1)));
-        read_body(HttpResponse { status: StatusCode::OK, headers, remote: None, body }, buffer, 4, "list")
+        read_body(
+            HttpResponse { status: StatusCode::OK, headers, remote: None, certificate: None, body },
+            buffer,
+            4,
+            "list",
+        )
     };
     assert_eq!(read("identity", "4", &[b"ab", b"cd"]).await.ok().as_deref(), Some(&b"abcd"[..]));
     assert!(

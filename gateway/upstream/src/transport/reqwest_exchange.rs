@@ -16,6 +16,7 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, USER_AGENT};
 use http::{HeaderValue, Version};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use reqwest::tls::TlsInfo;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_https::Proxies;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
@@ -210,6 +211,7 @@ fn client(
         .pool_idle_timeout(UPSTREAM_CONNECTION_IDLE)
         .pool_max_idle_per_host(UPSTREAM_CONNECTIONS_IDLE_MAX)
         .tcp_nodelay(true)
+        .tls_info(true)
         .http2_initial_stream_window_size(UPSTREAM_HTTP2_STREAM_WINDOW)
         .http2_initial_connection_window_size(UPSTREAM_HTTP2_CONNECTION_WINDOW)
         .http2_keep_alive_interval(UPSTREAM_HTTP2_PING_EVERY)
@@ -295,7 +297,14 @@ impl ReqwestExchange {
         let status = response.status();
         let headers = response.headers().clone();
         let remote = response.remote_addr().filter(|_| proxy.is_none()).map(|address| address.ip());
-        Ok(HttpResponse { status, headers, remote, body: body(response, self.transport.idle_timeout).boxed() })
+        let certificate = response.extensions().get().and_then(TlsInfo::peer_certificate).map(Box::from);
+        Ok(HttpResponse {
+            status,
+            headers,
+            remote,
+            certificate,
+            body: body(response, self.transport.idle_timeout).boxed(),
+        })
     }
 }
 

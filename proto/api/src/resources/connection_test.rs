@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AuthFields, ConnectionFields, UpstreamSpec};
+use crate::Time;
 use crate::spec::FieldError;
 
 /// The settings that a connection test uses.
@@ -15,6 +16,9 @@ pub struct ConnectionTestFields {
     pub auth: AuthFields,
     /// A host on another domain that may get the credentials as its token endpoint.
     pub token_host: Option<String>,
+    /// Whether the result should describe the connection. That takes one more request to the upstream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<bool>,
 }
 
 impl ConnectionTestFields {
@@ -33,4 +37,18 @@ pub struct ConnectionTest {
     /// The error, such as `Error: 401 - Unauthorized`; absent on success.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
+    /// Present if it was requested and a registry has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub details: Option<ConnectionDetails>,
+}
+
+/// The connection to an upstream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionDetails {
+    /// The IP address of the upstream. Null behind a proxy. Only admins see an internal one.
+    pub address: Option<String>,
+    /// The time until the response to `/v2/`, in milliseconds.
+    pub response_ms: u64,
+    /// When its certificate expires; null without TLS.
+    pub certificate_expires_at: Option<Time>,
 }

@@ -133,14 +133,18 @@ impl AdoptionPage<'_> {
         parts.reduce(|first, next| format!("{first}, {next}"))
     }
 
+    fn rule_action(&self, image: &ReplaceableImage) -> &'static str {
+        if self.visit.may_change(image.group_id) { "Make a rule" } else { "Try a rule" }
+    }
+
     fn own_hardened_upstream(&self) -> Option<&FullUpstream> {
         self.upstreams.iter().find(|upstream| upstream.hardened)
     }
+}
 
-    fn upstream_of(&self, counterpart: &Counterpart) -> &str {
-        let mut hardened = self.adoption.hardened_upstreams.iter();
-        hardened.find(|upstream| upstream.id == counterpart.upstream_id).map_or("", |upstream| &upstream.name)
-    }
+fn upstream_of<'a>(adoption: &'a Adoption, counterpart: &Counterpart) -> &'a str {
+    let mut hardened = adoption.hardened_upstreams.iter();
+    hardened.find(|upstream| upstream.id == counterpart.upstream_id).map_or("", |upstream| &upstream.name)
 }
 
 fn has_shares(adoption: &Adoption) -> bool {
@@ -188,7 +192,7 @@ fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
     if adoption.hardened_upstreams.is_empty() {
         let detail =
             "With one, this page shows how many pulls use hardened images, and which teams could change to them.";
-        return ("No upstream of a registry is marked as hardened.".to_owned(), detail.to_owned());
+        return ("No upstream of your registries is marked as hardened.".to_owned(), detail.to_owned());
     }
     if pulls == 0 {
         let detail = "The shares appear with the first pull.";
@@ -247,7 +251,7 @@ mod tests {
     fn the_headline_has_both_shares_and_no_zero() {
         let hardened = HardenedUpstream { id: 1, name: "dhi".to_owned(), created_at: Time::default() };
         for (upstreams, pulls, hardened_pulls, replaceable_pulls, expected) in [
-            (0, 100, 0, 0, "No upstream of a registry is marked as hardened."),
+            (0, 100, 0, 0, "No upstream of your registries is marked as hardened."),
             (1, 0, 0, 0, "Nothing was pulled in the last 4 weeks."),
             (1, 100, 0, 0, "No pull uses a hardened image."),
             (1, 100, 0, 13, "No pull uses a hardened image. 13 % could."),

@@ -1,9 +1,11 @@
 //! What one team has to replace: a page to send to it.
 
 use askama::Template;
-use roadstead_api::{AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
+use roadstead_api::{Adoption, AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
 
-use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text, tagged};
+use super::{
+    TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text, tagged, upstream_of,
+};
 use crate::components::{Excerpt, ImageName, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -18,6 +20,7 @@ const PROJECTS_MAX: usize = 5;
 struct TeamPage<'a> {
     visit: &'a Visit,
     name: &'a str,
+    adoption: &'a Adoption,
     weeks: u64,
     headline: String,
     detail: String,
@@ -42,8 +45,11 @@ impl<'a> Replacement<'a> {
     fn of(image: &'a ReplaceableImage, team: &str) -> Option<Self> {
         let own: Vec<&PrincipalPulls> = image.principals.iter().filter(|one| one.team == team).collect();
         let last = own.iter().map(|one| &one.last_pulled_at).max_by_key(|at| timestamp(at))?;
-        let mut projects: Vec<String> =
-            own.iter().take(PROJECTS_MAX).map(|one| one.principal.trim_start_matches("job:").to_owned()).collect();
+        let mut projects: Vec<String> = own
+            .iter()
+            .take(PROJECTS_MAX)
+            .map(|one| format::account(one.principal.trim_start_matches("job:")))
+            .collect();
         projects.extend((own.len() > PROJECTS_MAX).then(|| format!("and {} more", own.len() - PROJECTS_MAX)));
         let rules = || own.iter().filter_map(|one| one.rule.as_ref());
         let open = rules().filter(|rule| !replaces_now(rule));
@@ -80,14 +86,22 @@ pub async fn show(visit: Visit) -> Result {
     let (dated, first_date) =
         (dates.clone().count() as u64, dates.min_by_key(|at| timestamp(at)).map(|at| visit.clock.text(at)));
     let team = adoption.teams.iter().find(|team| team.group_id == group && team.name == name);
+    let subject = name
+        .strip_prefix("token:")
+        .map_or_else(|| format!("“{}”", format::account(name)), |token| format!("The token “{token}”"));
+    let registries = visit.registries().await?;
+    let mut links =
+        registries.iter().filter(|one| one.common.group_id == group).flat_map(|one| &one.registry_upstreams);
+    let has_hardened = links.any(|link| adoption.hardened_upstreams.iter().any(|one| one.id == link.upstream_id));
     let headline = match (team, replacements.iter().filter(|one| !one.is_done()).count() as u64) {
         (None, _) => format!("No pull of this team was counted in the last {}.", period(weeks)),
-        (_, 0) => format!("“{name}” has no image to replace."),
+        (_, 0) if !has_hardened => format!("{subject} has no hardened upstream in its group."),
+        (_, 0) => format!("{subject} has no image to replace."),
         (_, images) if let Some(date) = first_date => {
             let which = if images == 1 && dated == 1 { "" } else { ", the first" };
-            format!("“{name}” has {} to replace{which} by {date}.", counted(images, "image"))
+            format!("{subject} has {} to replace{which} by {date}.", counted(images, "image"))
         }
-        (_, images) => format!("“{name}” has {} to replace.", counted(images, "image")),
+        (_, images) => format!("{subject} has {} to replace.", counted(images, "image")),
     };
     let detail = team.map_or_else(
         || "A new pull is counted within a minute.".to_owned(),
@@ -99,13 +113,14 @@ pub async fn show(visit: Visit) -> Result {
     let page = TeamPage {
         visit: &visit,
         name,
+        adoption: &adoption,
         weeks,
         headline,
         detail,
         gaps: gaps(&adoption),
         rows: Excerpt::first(Excerpt::ROWS, TEAM_PATH, &visit.query, "images", replacements.len()),
         replacements,
-        registries: visit.registries().await?,
+        registries,
     };
     visit.page("Adoption", &page)
 }

@@ -53,7 +53,7 @@ pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certif
     let others =
         cluster.into_iter().flat_map(|cluster| cluster.gateways.iter().filter(|other| other.name != cluster.gateway));
     let ends = others.filter_map(|other| Some((&other.name, other.certificate_expires_at.as_ref()?)));
-    rows.extend(ends.map(|(name, end)| row(format!("gateway {name}"), end)));
+    rows.extend(ends.map(|(name, end)| row(format!("the gateway “{name}”"), end)));
     rows.sort_by_key(|row| row.days_left);
     rows.truncate(ROWS_MAX);
     Ok(rows)

@@ -23,6 +23,8 @@ struct Usage {
     /// The upstreams that have no row.
     further: u64,
     is_complete: bool,
+    /// Whether the visitor's group uses upstreams of other groups, which are not counted.
+    has_shared: bool,
 }
 
 struct Row {
@@ -50,5 +52,6 @@ async fn usage(visit: &Visit) -> Result<Usage> {
         Some(Row { upstream: id, name, bytes: used.bytes, bar: Bar::compared(used.bytes, largest) })
     });
     let further = storage.uses.len().saturating_sub(ROWS_MAX) as u64;
-    Ok(Usage { rows: rows.collect(), further, is_complete: storage.is_complete })
+    let has_shared = upstreams.iter().any(|upstream| visit.is_foreign(upstream));
+    Ok(Usage { has_shared, rows: rows.collect(), further, is_complete: storage.is_complete })
 }

@@ -3,7 +3,7 @@
 use roadstead_api::{Effect, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
 
 use crate::components::Sign;
-use crate::format::{DAY, LocalClock, bytes, list, sentence, short_id, timestamp};
+use crate::format::{DAY, LocalClock, account, bytes, list, sentence, short_id, timestamp};
 
 /// A step of "Why this answer".
 pub struct Reason {
@@ -28,12 +28,39 @@ pub fn complete_images(explained: &Explanation) -> impl Iterator<Item = &StoredI
     images.filter(|image| image.platform.as_deref() != Some("unknown/unknown"))
 }
 
-/// `46 MB for amd64 and arm64`; `None` if no image is stored completely.
-pub fn size(explained: &Explanation) -> Option<String> {
+/// The size and the platforms of the images that are stored completely; `None` without any. Only an index names platforms.
+pub fn size_and_platforms(explained: &Explanation) -> Option<(String, String)> {
     let size = complete_images(explained).map(|image| image.bytes).reduce(u64::saturating_add)?;
     let platforms = complete_images(explained).filter_map(|image| image.platform.as_deref());
     let platforms: Vec<&str> = platforms.map(|name| name.strip_prefix("linux/").unwrap_or(name)).collect();
-    Some(if platforms.is_empty() { bytes(size) } else { format!("{} for {}", bytes(size), list(&platforms)) })
+    Some((bytes(size), list(&platforms)))
+}
+
+/// The same as `46 MB for amd64 and arm64`.
+pub fn size(explained: &Explanation) -> Option<String> {
+    let (size, platforms) = size_and_platforms(explained)?;
+    Some(if platforms.is_empty() { size } else { format!("{size} for {platforms}") })
+}
+
+/// Whether rules are expected to refuse a pull: at all upstreams, or at the only one that is known or left to have the image.
+pub fn is_denied(explained: &Explanation) -> bool {
+    let mut allowed = explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
+    explained.refused.is_some()
+        || denying(explained).is_some_and(|upstream| has_delivered(upstream) || allowed.all(|other| other.not_here))
+}
+
+/// The upstream that denies the image by a rule or after it has delivered it, unless an allowed upstream has delivered it too.
+fn denying(explained: &Explanation) -> Option<&ExplainedUpstream> {
+    let with = |verdict| explained.upstreams.iter().filter(move |upstream| upstream.verdict == verdict);
+    if explained.answered_by.is_some() || with(Verdict::Allowed).any(has_delivered) {
+        return None;
+    }
+    let source = with(Verdict::Denied).find(|upstream| has_delivered(upstream));
+    source.or_else(|| with(Verdict::Denied).find(|upstream| upstream.rule.is_some()))
+}
+
+fn has_delivered(upstream: &ExplainedUpstream) -> bool {
+    upstream.cached || upstream.evicted || upstream.reserved
 }
 
 /// The headline after the name of the image, and the line below it.
@@ -102,6 +129,14 @@ fn without_copy(explained: &Explanation, clock: &LocalClock) -> (String, String)
                 None => pair("was not found at any upstream.", "Check the name and the tag."),
             }
         }
+        _ if let Some(denying) = denying(explained) => {
+            let reason = denying.rule.as_ref().and_then(|deciding| deciding.rule.reason.as_deref());
+            let reason = reason.map(|reason| sentence(reason) + " ").unwrap_or_default();
+            (
+                format!("is denied at “{}”.", denying.name),
+                format!("{reason}A pull fails unless another upstream has an image of this name."),
+            )
+        }
         (Some(first), _) if allowed().any(|upstream| upstream.cached) => (
             format!("is cached, but “{}” is asked first.", first.name),
             "The first upstream that has the image decides what a pull gets.".to_owned(),
@@ -115,7 +150,10 @@ fn without_copy(explained: &Explanation, clock: &LocalClock) -> (String, String)
         ),
         (_, Some(deletion)) => {
             let at = Time::parse(&deletion.at).map(|at| near_time(clock, &at.into())).unwrap_or_default();
-            pair("is not cached.", &format!("{} purged it at {at}. The next pull downloads it again.", deletion.by))
+            pair(
+                "is not cached.",
+                &format!("It was purged at {at} by {}. The next pull downloads it again.", account(&deletion.by)),
+            )
         }
         _ => pair("is not cached yet.", "The first pull downloads it from the first upstream that has it."),
     }

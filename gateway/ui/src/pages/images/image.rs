@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::Path;
+use futures::future::join_all;
 use roadstead_api::{
     Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag, TeamPulls, Time, v1,
 };
@@ -9,7 +10,7 @@ use roadstead_proto::image::name::{Reference, RepositoryName};
 
 use super::forecast::{self, Reason};
 use super::history::History;
-use super::{split_reference, with_reference};
+use super::{SharedImages, split_reference, with_reference};
 use crate::components::{Bar, Command, Excerpt, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -18,6 +19,8 @@ use crate::visit::Visit;
 
 /// Teams with a row of their own.
 const TEAMS_MAX: usize = 8;
+/// Tags that are shown at first, with platforms and sizes. Each costs a call of the API, so the list of all tags has neither.
+const TAGS_SHOWN: usize = 8;
 /// Registries that the page links to.
 const REGISTRIES_MAX: usize = 7;
 /// The value of each tab, its label, and the text before the name of the image.
@@ -42,6 +45,9 @@ struct ImagePage<'a> {
     reasons: Vec<Reason>,
     history: Option<History<'a>>,
     details: &'a ImageDetails,
+    /// The size and the platforms of the first tags.
+    contents: Vec<Option<(String, String)>>,
+    shared: SharedImages<'a>,
     /// Why `details` is empty.
     failure: Option<PageError>,
 }
@@ -67,8 +73,11 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     // Logs and reports link to a repository without its host.
     let pulled_as = details.stored.iter().map(|stored| stored.pulled_as.as_str()).min_by_key(|name| name.len());
     let pulled_as = pulled_as.unwrap_or(repository).to_owned();
+    let mut shared = SharedImages::read(&visit, repository.rsplit('/').next().unwrap_or(repository)).await?;
+    shared.rows.retain(|row| row.usage.registry_id == Some(id) && split_reference(&row.name).0 == repository);
     let explain = |details: &ImageDetails| {
         let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
+        let most_pulled = most_pulled.or_else(|| shared.rows.iter().find_map(|row| row.usage.tag.as_deref()));
         let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
         v1::EXPLAIN.fields(&ExplanationQuery {
             registry_id: id,
@@ -93,6 +102,8 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     } else {
         with_reference(&explained.repository, &explained.reference)
     };
+    let measured = details.tags.iter().take(if visit.query.has("tags") { 0 } else { TAGS_SHOWN });
+    let contents = join_all(measured.map(|tag| content(&visit, id, split_reference(&name).0, tag))).await;
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
         visit: &visit,
@@ -104,9 +115,18 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         reasons: forecast::reasons(&explained, &visit.clock),
         history: History::of(&visit, registry, &name, &explained),
         details: &details,
+        contents,
+        shared,
         failure,
     };
     visit.page(&name, &page)
+}
+
+/// The size and the platforms of a tag. `None` if its layers are not stored, or if rules give clients another image or none.
+async fn content(visit: &Visit, registry_id: u64, repository: &str, tag: &ImageTag) -> Option<(String, String)> {
+    let query = ExplanationQuery { registry_id, image: with_reference(repository, &tag.tag), team: None };
+    let explained = visit.api.call(v1::EXPLAIN.fields(&query)).await.ok()?;
+    forecast::size_and_platforms(&explained).filter(|_| explained.digest.as_ref() == Some(&tag.digest))
 }
 
 /// The registry in the address, else one that has cached the image, else the first one.
@@ -153,7 +173,13 @@ impl ImagePage<'_> {
     }
 
     fn command(&self, start: &str) -> Command {
-        Command::new(format!("{start} {}/{}/{}", self.visit.quoted_host(), self.registry.pull_prefix, self.name))
+        let option = if start.starts_with("podman") && !self.visit.is_secure() { " --tls-verify=false" } else { "" };
+        Command::new(format!(
+            "{start}{option} {}/{}/{}",
+            self.visit.quoted_host(),
+            self.registry.pull_prefix,
+            self.name
+        ))
     }
 
     fn may_change(&self) -> bool {
@@ -163,7 +189,7 @@ impl ImagePage<'_> {
     fn offers_download(&self) -> bool {
         let explained = self.explained;
         let is_stored = explained.answered_by.is_some() && forecast::complete_images(explained).next().is_some();
-        self.may_change() && explained.refused.is_none() && !is_stored
+        self.may_change() && !forecast::is_denied(explained) && !is_stored
     }
 
     fn is_shown(&self, tag: &ImageTag) -> bool {
@@ -181,8 +207,12 @@ impl ImagePage<'_> {
         self.pager().of(&self.details.tags).iter().collect()
     }
 
+    fn content(&self, row: &usize) -> Option<&(String, String)> {
+        self.contents.get(*row)?.as_ref()
+    }
+
     fn pager(&self) -> Excerpt {
-        Excerpt::page(self.visit.uri.path(), &self.visit.query, "tags", self.details.tags.len())
+        Excerpt::first(TAGS_SHOWN, self.visit.uri.path(), &self.visit.query, "tags", self.details.tags.len())
     }
 
     /// A stale tag has no colour: it is the normal state of one that is rarely pulled.

@@ -1,9 +1,12 @@
 //! All cached images, 50 a page.
 
+use std::collections::HashSet;
+
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
 
+use super::SharedImages;
 use crate::components::{Bar, Excerpt, ImageName, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -19,6 +22,7 @@ struct ListPage<'a> {
     visit: &'a Visit,
     text: &'a str,
     found: &'a Images,
+    shared: SharedImages<'a>,
     headline: (String, String),
     /// The label and the address of each filter, and whether it is the current one.
     filters: Vec<(String, String, bool)>,
@@ -40,11 +44,20 @@ pub async fn show(visit: Visit) -> Result {
     let query = ImageQuery { search: visit.query.optional("q"), only, order_by: Some(order), ..ImageQuery::default() };
     let number = visit.query.parsed("page").unwrap_or(1_u32).max(1) as usize;
     let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Excerpt::ROWS)).await?;
+    let shared = SharedImages::read(&visit, text).await?;
+    let headline = match headline(&found, text) {
+        _ if shared.has_upstreams && found.matching.all == 0 => headline_of_shared(&shared, text),
+        (answer, detail) if !shared.rows.is_empty() => {
+            (answer, detail + " Images from shared upstreams are not counted, and follow below.")
+        }
+        own => own,
+    };
     let page = ListPage {
         visit: &visit,
         text,
         found: &found,
-        headline: headline(&found, text),
+        shared,
+        headline,
         filters: filters(&visit.query, &found.matching, only),
         order,
         pager: Excerpt::page("/ui/images", &visit.query, "page", number_of(&found.matching, only) as usize),
@@ -70,6 +83,21 @@ fn headline(found: &Images, text: &str) -> (String, String) {
         (_, _, 1) => (total, format!("1 was not used for 30 days. Purging it frees {frees}.")),
         _ => (total, format!("{} were not used for 30 days. Purging them frees {frees}.", count(unused))),
     }
+}
+
+/// For a group whose own upstreams have no such image.
+fn headline_of_shared(shared: &SharedImages<'_>, text: &str) -> (String, String) {
+    let repositories: HashSet<_> = shared.rows.iter().map(|row| &row.usage.image).collect();
+    let images = match repositories.len() as u64 {
+        number if shared.is_cut => format!("at least {}", counted(number, "image")),
+        0 => "no image".to_owned(),
+        number => counted(number, "image"),
+    };
+    let matching = if text.is_empty() { String::new() } else { format!(" with “{text}”") };
+    (
+        format!("Your group pulled {images}{matching} from shared upstreams."),
+        "In the last 30 days. What other groups have pulled there is not listed.".to_owned(),
+    )
 }
 
 fn number_of(counts: &ImageCounts, kind: Option<ImageKind>) -> u64 {

@@ -5,11 +5,13 @@ mod history;
 mod image;
 mod list;
 mod purge_and_download;
+mod shared;
 
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{ImageQuery, Images, v1};
 
+pub use self::shared::SharedImages;
 use crate::error::Result;
 use crate::visit::Visit;
 

@@ -11,8 +11,9 @@ use roadstead_api::{FullRegistry, v1};
 use self::problems::Problem;
 use self::savings::SavingsSection;
 use super::cluster;
+use super::registries::example_advice;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
-use crate::components::{Command, Sign, Unavailable};
+use crate::components::{Command, Prose, Sign, Unavailable};
 use crate::error::Result;
 use crate::format::counted;
 use crate::visit::Visit;
@@ -45,8 +46,12 @@ struct Overview<'a> {
 async fn show(visit: Visit) -> Result {
     let mut upstreams = UpstreamHealth::of(&visit, visit.upstreams().await?).await;
     upstreams.sort_by_key(|health| health.state.sign.min(Sign::Well));
+    let registries = visit.registries().await?;
     let mut problems = problems::find(&visit, &upstreams).await;
-    let healthy = upstreams.iter().filter(|health| health.state.sign >= Sign::Well).count() as u64;
+    problems.extend(registries.iter().filter_map(problems::of_warm_up));
+    let with_sign = |sign| upstreams.iter().filter(|health| health.state.sign == sign).count() as u64;
+    let healthy = with_sign(Sign::Well);
+    let unproven = with_sign(Sign::Waiting);
     let mut answering = String::new();
     if visit.is_admin()
         && let Ok(cluster) = visit.api.call(v1::SHOW_CLUSTER).await
@@ -56,18 +61,25 @@ async fn show(visit: Visit) -> Result {
         problems.extend(summary.problems.into_iter().map(Problem::from));
     }
     problems.sort_by_key(|problem| problem.sign);
-    let well = match healthy {
-        0 => answering,
-        _ => format!("{answering}No problem is known with {}.", counted(healthy, "upstream")),
-    };
+    let mut well = answering;
+    if healthy > 0 {
+        well += &format!("{} answered in the last 24 hours. ", counted(healthy, "upstream"));
+    }
+    if unproven > 0 {
+        well += &format!("No recent request shows the state of {}.", counted(unproven, "upstream"));
+    }
+    let well = well.trim_end().to_owned();
 
     let savings = SavingsSection::read(&visit).await;
     let mut registry = None;
     if matches!(savings, Ok(None)) {
-        registry = visit.registries().await?.into_iter().min_by_key(|registry| registry.registry_upstreams.is_empty());
+        registry = registries.into_iter().min_by_key(|registry| registry.registry_upstreams.is_empty());
     }
     let (headline, remark) = match (problems.first(), &savings, &registry) {
         (Some(worst), ..) => (worst.headline.clone(), visit.clock.format(visit.clock.now, "%A %-d %B, %H:%M.")),
+        (None, Ok(Some(savings)), _) if healthy > 0 && unproven == 0 => {
+            (format!("Everything works. {}", savings.headline()), well.clone())
+        }
         (None, Ok(Some(savings)), _) => (savings.headline(), well.clone()),
         (None, Err(_), _) => {
             ("The statistics cannot be read now.".to_owned(), "Cached images are served as usual.".to_owned())
@@ -77,7 +89,7 @@ async fn show(visit: Visit) -> Result {
                 "Ready. The first pull takes {}.",
                 if registry.needs_token { "two commands" } else { "one command" }
             ),
-            "The commands work with docker and podman.".to_owned(),
+            visit.plain_http_advice().unwrap_or("The commands work with docker and podman.").to_owned(),
         ),
         (None, Ok(None), _) => (
             "Nothing can be pulled yet.".to_owned(),

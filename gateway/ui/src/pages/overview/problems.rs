@@ -1,6 +1,6 @@
 //! What needs attention, and the action for each.
 
-use roadstead_api::{Cause, Expiry, FullUpstream, UpstreamFailure, Why, WhyQuery, v1};
+use roadstead_api::{Cause, Expiry, FullRegistry, FullUpstream, UpstreamFailure, Why, WhyQuery, v1};
 
 use crate::components::Sign;
 use crate::format::{counted, sentence};
@@ -77,6 +77,11 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
         }
         _ => sentence(&failure.cause),
     };
+    let helper = match upstream.common.group_id {
+        group if visit.may_change(group) => "",
+        group if group == visit.caller.group_id => " Tell a maintainer of your group.",
+        _ => " The upstream belongs to another group: tell a maintainer of that group, or an admin.",
+    };
     Problem {
         sign: Sign::Bad,
         headline: format!(
@@ -84,9 +89,22 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
             if failure.is_of_renewal() && failed.is_none() { "will " } else { "" }
         ),
         fact,
-        consequence: format!("{cause} Cached images are still served."),
+        consequence: format!("{cause} Cached images are still served.{helper}"),
         actions,
     }
+}
+
+/// `None` unless an image failed in the last scheduled warm-up of the registry.
+pub fn of_warm_up(registry: &FullRegistry) -> Option<Problem> {
+    let failed = Some(registry.warm_up_failures).filter(|failed| *failed > 0)?;
+    let fact = format!("The warm-up of “{}” could not download {}", registry.common.name, counted(failed, "image"));
+    Some(Problem {
+        sign: Sign::Warn,
+        headline: format!("{fact}."),
+        fact,
+        consequence: "A pull of such an image may wait for its upstream, or fail in the same way.".to_owned(),
+        actions: vec![("See what failed", format!("/ui/registries/{}#warm", registry.common.id))],
+    })
 }
 
 /// `None` for an upstream that fails, which is a problem already.
@@ -118,7 +136,10 @@ fn of_expiry(visit: &Visit, expiry: &Expiry) -> Problem {
     };
     let fact = format!("The {} “{}” {when}", expiry.kind, expiry.name);
     let (consequence, action) = if is_token {
-        ("Clients that use it need a new one.", visit.is_admin().then_some(("Tokens", "/ui/settings/tokens")))
+        (
+            "Clients that use it need a new one, which an admin can create.",
+            visit.is_admin().then_some(("Tokens", "/ui/settings/tokens")),
+        )
     } else {
         ("Connections that depend on it fail then.", Some(("Certificates", "/ui/cluster#certificates")))
     };

@@ -55,19 +55,15 @@ impl SavingsSection {
     pub fn headline(&self) -> String {
         match (saved_bytes(&self.today), saved_bytes(&self.month)) {
             (0, 0) => {
-                format!("Everything works. The cache has answered {}.", format::counted(self.month.pulls, "pull"))
+                format!("Roadstead has served {}.", format::counted(self.month.pulls, "pull"))
             }
-            (0, month) => format!("Everything works. The cache saved {} in 30 days.", format::bytes(month)),
-            (today, _) => format!("Everything works. The cache saved {} of downloads today.", format::bytes(today)),
+            (0, month) => format!("The cache saved {} in 30 days.", format::bytes(month)),
+            (today, _) => format!("The cache saved {} of downloads today.", format::bytes(today)),
         }
     }
 
     fn money(&self, saved: &Saved) -> String {
-        let amount = match saved.saved_money.max(0.0) {
-            amount @ ..10.0 => format!("{amount:.2}"),
-            amount => format::count(amount.round() as u64),
-        };
-        format!("{amount}\u{a0}{}", self.price.values.text("currency"))
+        format::money(saved.saved_money, self.price.values.text("currency"))
     }
 
     fn rows(&self) -> [(&'static str, &Saved); 2] {

@@ -9,7 +9,10 @@ use crate::visit::Visit;
 
 #[derive(Template)]
 #[template(path = "registries/clients.html")]
-pub struct Clients(Vec<Tab>);
+pub struct Clients {
+    tabs: Vec<Tab>,
+    note: Option<Prose>,
+}
 
 impl askama::filters::HtmlSafe for Clients {}
 
@@ -65,20 +68,30 @@ impl Clients {
             text: Prose::new(text),
             commands: commands.into_iter().flatten().map(Command::new).collect(),
         };
-        let hosts_text = "Images keep their names. Save this as `/etc/containerd/certs.d/docker.io/hosts.toml`; it applies without a restart.";
-        let podman_text = "Images keep their names. Add this to `/etc/containers/registries.conf`.";
+        let hosts_text = "Images of Docker Hub keep their names. Save this as `/etc/containerd/certs.d/docker.io/hosts.toml`; it applies without a restart.";
+        let podman_text = "Images of Docker Hub keep their names. Add this to `/etc/containers/registries.conf`.";
         let gitlab_text =
             "Jobs sign in with their own job token, once an admin has added the GitLab instance in the settings.";
         let github_text =
             "Jobs sign in with their ID token, once an admin has added GitHub as an identity provider in the settings.";
         let secret_text = "Nodes pull through containerd: see there. For single pods, create a pull secret.";
-        Self(vec![
-            tab("docker", "docker", "Put the address in front of the image’s name.", [login("docker"), Some(pull)]),
+        let tabs = vec![
+            tab("docker", "docker", example_advice(registry), [login("docker"), Some(pull)]),
             tab("containerd", "containerd", hosts_text, [Some(hosts), None]),
             tab("podman", "podman", podman_text, [Some(podman), login("podman")]),
             tab("gitlab", "GitLab CI", gitlab_text, [Some(gitlab), None]),
             tab("github", "GitHub Actions", github_text, [Some(github), None]),
             tab("kubernetes", "Kubernetes", secret_text, [Some(secret), None]),
-        ])
+        ];
+        Self { tabs, note: visit.plain_http_advice().map(Prose::new) }
+    }
+}
+
+/// The sentence beside the command that pulls `library/alpine:3.20`.
+pub fn example_advice(registry: &FullRegistry) -> &'static str {
+    if registry.mirrors.iter().any(|host| host == "docker.io") {
+        "Put the address in front of the name of any image."
+    } else {
+        "This registry does not mirror Docker Hub. Put one of its own images in place of library/alpine:3.20."
     }
 }

@@ -91,7 +91,10 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         return Ok(page);
     }
     visit.api.call(v4::PURGE_REGISTRY.id(id)).await?;
-    visit.done(&address(id), format!("The cache of “{name}” was purged."))
+    visit.done(
+        &address(id),
+        format!("The upstreams that only “{name}” uses were purged. Shared ones keep their images."),
+    )
 }
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {

@@ -16,9 +16,10 @@ use roadstead_api::{
 };
 
 use self::clients::Clients;
+pub(super) use self::clients::example_advice;
 use super::upstream_health::UpstreamHealth;
 use super::upstreams::RuleText;
-use crate::components::Sign;
+use crate::components::{ImageName, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{self, DAY, counted};
@@ -65,6 +66,15 @@ struct RegistryPage<'a> {
     clients: Clients,
 }
 
+impl RegistryPage<'_> {
+    /// Registries of different groups can have the same name, but not the same prefix.
+    fn label(&self, registry: &FullRegistry) -> String {
+        let name = &registry.common.name;
+        let is_unique = self.all.iter().filter(|other| other.common.name == *name).count() == 1;
+        if is_unique { name.clone() } else { format!("{name} ({}/)", registry.pull_prefix) }
+    }
+}
+
 /// An upstream at its position.
 struct Place {
     link: RegistryUpstream,
@@ -104,7 +114,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         registry,
         all: &all,
         may_change: visit.may_change(registry.common.group_id),
-        headline: headline(&registry.common.name, &order),
+        headline: headline(registry, &order),
         remark: remark.join(" "),
         rules: rule_rows(&visit, registry, &order).await,
         order,
@@ -129,11 +139,15 @@ async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
     Ok(order)
 }
 
-fn headline(name: &str, order: &[Place]) -> String {
+fn headline(registry: &FullRegistry, order: &[Place]) -> String {
+    let name = &registry.common.name;
     let failing: Vec<_> = order.iter().filter(|place| place.health.state.sign == Sign::Bad).collect();
     let asks = format!("“{name}” asks {}.", counted(order.len() as u64, "upstream"));
     match failing[..] {
         _ if order.is_empty() => format!("“{name}” has no upstream yet."),
+        [] if registry.warm_up_failures > 0 => {
+            format!("{asks} Its warm-up failed for {}.", counted(registry.warm_up_failures, "image"))
+        }
         [] => asks,
         [one] => format!("{asks} One {}.", one.health.state.text),
         _ => format!("{asks} {} of them fail.", failing.len()),

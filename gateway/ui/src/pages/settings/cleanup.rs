@@ -136,7 +136,10 @@ fn headline(group: &str, policy: Option<&CleanupPolicy>, clock: &LocalClock) -> 
 fn verdict(unused: &Unused) -> String {
     let more = if unused.is_complete { "" } else { "at least " };
     match (unused.entries, unused.bytes) {
-        (0, _) => format!("Nothing: no cached image has been unused for {}.", counted(unused.days, "day")),
+        (0, _) => format!(
+            "Nothing: no image of the group’s own upstreams has been unused for {}.",
+            counted(unused.days, "day")
+        ),
         (entries, 0) => format!("It would delete {more}{}.", counted(entries, "cache entry")),
         (entries, bytes) => {
             format!("It would delete {more}{}, and free {}.", counted(entries, "cache entry"), format::bytes(bytes))

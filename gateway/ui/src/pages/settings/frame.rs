@@ -22,6 +22,7 @@ pub const GITLAB: Topic = Topic { title: "GitLab", path: "/ui/settings/gitlab" }
 pub const CLEANUP: Topic = Topic { title: "Cleanup", path: "/ui/settings/cleanup" };
 pub const MAINTENANCE: Topic = Topic { title: "Maintenance", path: "/ui/settings/maintenance" };
 const TOPICS: &[Topic] = &[TOKENS, GROUPS, PROVIDERS, GITLAB, CLEANUP, MAINTENANCE];
+const TOPICS_OF_ALL_ROLES: &[Topic] = &[TOKENS, GROUPS, CLEANUP];
 
 /// The answer of a page, and the grey line below it.
 #[derive(Template)]
@@ -42,13 +43,15 @@ impl Headline {
 #[derive(Template)]
 #[template(path = "settings/frame.html")]
 struct Frame {
+    topics: &'static [Topic],
     current: Topic,
     content: String,
 }
 
 impl Topic {
     pub fn page(self, visit: &Visit, content: &dyn DynTemplate) -> Result {
-        visit.page(self.title, &Frame { current: self, content: content.dyn_render()? })
+        let topics = if visit.is_admin() { TOPICS } else { TOPICS_OF_ALL_ROLES };
+        visit.page(self.title, &Frame { topics, current: self, content: content.dyn_render()? })
     }
 
     /// A page with a form. If the form was refused, the page has the status of that error.

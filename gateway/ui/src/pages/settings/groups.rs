@@ -4,7 +4,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::{Group, GroupName, GroupSpec, Token, v1};
+use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1, v4};
 
 use super::frame::{GROUPS, Headline};
 use super::grant::Groups;
@@ -69,7 +69,8 @@ async fn list(visit: &Visit, form: &Form) -> Result {
 
 /// `own` is the group of a visitor who is no admin.
 fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
-    let purpose = "A group has its own registries, upstreams and tokens, and does not see those of the others.";
+    let purpose =
+        "A group has its own registries, upstreams and tokens. Of other groups, it sees only shared upstreams.";
     match (own, groups) {
         (Some(own), _) => Headline::new(
             format!("You belong to the group “{own}”."),
@@ -82,12 +83,19 @@ fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
 
 async fn create(visit: Visit) -> Result {
     let fields = GroupSpec { path: visit.form.text("path").to_owned() };
-    match visit.api.call(v1::CREATE_GROUP.fields(&fields)).await {
-        Ok(group) => visit.done(
-            GROUPS.path,
-            format!("The group “{}” is created. Its members need a token or a claim rule.", group.path),
+    let Group { id, path, .. } = match visit.api.call(v1::CREATE_GROUP.fields(&fields)).await {
+        Ok(group) => group,
+        Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
+    };
+    let name = visit.form.optional("registry").unwrap_or_else(|| path.clone());
+    let fields = RegistryFields { name: Some(name), description: None };
+    match visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(id)).fields(&fields)).await {
+        Ok(registry) => visit.done(
+            &format!("/ui/registries/{}", registry.id),
+            format!("The group “{path}” is created, with this registry. Its members need a token or a claim rule."),
         ),
-        Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
+        Err(error) => visit
+            .done(GROUPS.path, format!("The group “{path}” is created, but its registry is not. {}", error.reason())),
     }
 }
 

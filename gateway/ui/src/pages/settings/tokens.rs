@@ -41,6 +41,8 @@ struct TokensPage<'a> {
     tokens: Vec<Token>,
     rows: Excerpt,
     groups: Groups,
+    /// Whether pulls from some registry need no token.
+    has_open_registry: bool,
     form: &'a Form,
 }
 
@@ -101,7 +103,8 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let groups = Groups::read(visit).await?;
     let rows = Excerpt::page(TOKENS.path, &visit.query, "tokens", all.total);
     let tokens = all.rows(&visit.api, rows.range()).await?;
-    TOKENS.form_page(visit, form, &TokensPage { visit, headline, tokens, rows, groups, form })
+    let has_open_registry = visit.registries().await?.iter().any(|registry| !registry.needs_token);
+    TOKENS.form_page(visit, form, &TokensPage { visit, headline, tokens, rows, groups, has_open_registry, form })
 }
 
 fn expires_soon(token: &Token, now: Timestamp) -> bool {
@@ -115,8 +118,10 @@ fn headline(tokens: &[Token], now: Timestamp) -> Headline {
         ([token], _) => format!("The token “{}” expires within {WARNING_DAYS} days.", token.name),
         ([_, ..], _) => format!("{} expire within {WARNING_DAYS} days.", counted(expiring.len() as u64, "token")),
         ([], 0) => "No token is valid.".to_owned(),
-        ([], 1) => "1 token is valid.".to_owned(),
-        ([], valid) => format!("{} are valid.", counted(valid, "token")),
+        ([], 1) if tokens.iter().all(|token| token.name == ADMIN_TOKEN_NAME) => {
+            "Only the admin token exists. Create others for pulls and colleagues.".to_owned()
+        }
+        ([], _) => format!("No token expires in the next {WARNING_DAYS} days."),
     };
     Headline::new(text, "A token is the password for docker login, for the API and for these pages.")
 }
@@ -236,8 +241,8 @@ mod tests {
         };
         for (ends, expected) in [
             (&[Some(100)][..], "No token is valid."),
-            (&[None, Some(99)], "1 token is valid."),
-            (&[None, Some(115)], "2 tokens are valid."),
+            (&[None, Some(99)], "No token expires in the next 14 days."),
+            (&[None, Some(115)], "No token expires in the next 14 days."),
             (&[None, Some(114)], "The token “ci” expires within 14 days."),
             (&[Some(101), Some(114)], "2 tokens expire within 14 days."),
         ] {

@@ -9,7 +9,7 @@ use roadstead_api::{
     SharedLinkFields, v1, v4,
 };
 
-use super::connection_test::TestResult;
+use super::connection_test::{TestResult, test_saved};
 use super::settings;
 use crate::components::Form;
 use crate::error::{PageError, Result};
@@ -105,12 +105,22 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     }
     let duplicate = match visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await {
         Err(error) if error.message.contains(DUPLICATE_UPSTREAM) => error,
-        created => return Ok(format!("“{}” was added, and is asked last.{note}", created?.common.name)),
+        created => {
+            let created = created?.common;
+            if visit.form.text("action") == "force" {
+                test_saved(visit, created.id).await;
+            }
+            return Ok(format!("“{}” was added, and is asked last.{note}", created.name));
+        }
     };
     let existing = fields.duplicate_in(&all, registry.common.group_id).ok_or(duplicate)?;
     let (upstream_id, name) = (existing.common.id, &existing.common.name);
-    if !fields.differences(existing).is_empty() {
-        return Err(PageError::field("url", format!("the group has this upstream as “{name}”, with other settings")));
+    let differences = fields.differences(existing).join(", ");
+    if !differences.is_empty() {
+        return Err(PageError::field(
+            "url",
+            format!("the group has this upstream as “{name}”, with other settings: {differences}"),
+        ));
     }
     if registry.registry_upstreams.iter().all(|link| link.upstream_id != upstream_id) {
         let link = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };

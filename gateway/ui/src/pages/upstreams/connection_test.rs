@@ -4,12 +4,13 @@ use askama::Template;
 use axum::response::{Html, IntoResponse as _};
 use http::StatusCode;
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{ConnectionFields, ConnectionTest, ConnectionTestFields};
+use roadstead_api::{ConnectionDetails, ConnectionFields, ConnectionTest, ConnectionTestFields, v4};
 use roadstead_proto::configuration::upstream::NOT_RENEWED;
 
 use crate::components::{Form, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
+use crate::format::{self, timestamp};
 use crate::visit::Visit;
 
 /// The steps of a test: the title if it has passed, if it has failed, and if it was not tried.
@@ -32,6 +33,8 @@ pub struct TestResult {
     /// How many steps have passed; `None` before a test.
     passed: Option<usize>,
     is_plain_http: bool,
+    /// What was found at each step that has passed. May be empty.
+    facts: [String; 4],
     error: String,
     /// Why the test was not run.
     refusal: Option<PageError>,
@@ -61,11 +64,13 @@ impl TestResult {
             connection: connection.clone(),
             token_host,
             auth: super::settings::auth(&visit.form),
+            details: Some(true),
         };
-        let error = match visit.api.call(endpoint.fields(&fields)).await {
-            Ok(test) => test.result.map(|text| text.trim_start_matches("Error: ").to_owned()),
+        let test = match visit.api.call(endpoint.fields(&fields)).await {
+            Ok(test) => test,
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),
         };
+        let error = test.result.map(|text| text.trim_start_matches("Error: ").to_owned());
         if let Some(reason) = error.as_deref().and_then(|text| text.strip_prefix("not tested: ")) {
             return Ok(Self {
                 refusal: Some(PageError::new(StatusCode::TOO_MANY_REQUESTS, reason)),
@@ -75,6 +80,7 @@ impl TestResult {
         Ok(Self {
             passed: Some(error.as_deref().map_or(STEPS.len(), steps_before)),
             is_plain_http: visit.form.text("url").to_ascii_lowercase().starts_with("http://"),
+            facts: test.details.map(|details| facts(visit, &details)).unwrap_or_default(),
             error: error.unwrap_or_default(),
             refusal: None,
             time: visit.clock.format(visit.clock.now, "%H:%M:%S"),
@@ -88,7 +94,12 @@ impl TestResult {
                 Some(PageError::field("token_host", "the upstream signs in at another host"))
             }
             Some(SIGN_IN) if !self.error.contains(NOT_RENEWED) => {
-                Some(PageError::field("password", "the upstream refuses this user name or password"))
+                let reason = if values.has("username") {
+                    "refuses this user name or password"
+                } else {
+                    "asks for a user name and a password"
+                };
+                Some(PageError::field("password", format!("the upstream {reason}")))
             }
             _ => None,
         };
@@ -104,6 +115,10 @@ impl TestResult {
     fn steps(&self) -> Vec<(usize, [&'static str; 3])> {
         let has_certificate = !self.is_plain_http || self.passed == Some(CERTIFICATE);
         STEPS.into_iter().enumerate().filter(|(step, _)| *step != CERTIFICATE || has_certificate).collect()
+    }
+
+    fn fact(&self, step: &usize) -> Option<&String> {
+        self.facts.get(*step).filter(|fact| !fact.is_empty())
     }
 
     pub fn has_passed(&self) -> bool {
@@ -125,6 +140,21 @@ impl TestResult {
             _ => format!("{name} answers and lets us in."),
         })
     }
+}
+
+/// Tests an upstream that was saved in spite of a failed test. Only a failure of stored settings is recorded, and shown by all pages.
+pub async fn test_saved(visit: &Visit, id: u64) {
+    drop(visit.api.call(v4::TEST_UPSTREAM.id(id).fields(&ConnectionTestFields::default())).await);
+}
+
+fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 4] {
+    let end = details.certificate_expires_at.as_ref().map(|end| visit.clock.format(timestamp(end), "until %-d %B %Y"));
+    [
+        details.address.as_ref().map(|address| format!("to {address}")).unwrap_or_default(),
+        end.unwrap_or_default(),
+        format!("/v2/ answers in {}", format::seconds(details.response_ms.max(1) as f64 / 1000.0)),
+        String::new(),
+    ]
 }
 
 /// The API reports an answer of the upstream as `401 - Unauthorized`, and a refused certificate in the words of rustls.

@@ -13,7 +13,7 @@ use axum::extract::Path;
 use axum::routing::get;
 use roadstead_api::{FullRegistry, FullUpstream, v1, v4};
 
-use self::connection_test::TestResult;
+use self::connection_test::{TestResult, test_saved};
 use self::pull_limit::PullLimitSection;
 pub use self::rules::RuleText;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
@@ -61,6 +61,7 @@ async fn list(visit: Visit) -> Result {
 #[derive(Template)]
 #[template(path = "upstreams/page.html")]
 struct UpstreamPage<'a> {
+    visit: &'a Visit,
     upstream: &'a FullUpstream,
     /// The registries that use it, and whether the visitor may change each.
     registries: Vec<(FullRegistry, bool)>,
@@ -99,7 +100,8 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
             "Cached images are still served. An account at the upstream may have a higher limit.".to_owned(),
         ),
         (None, None) => {
-            (format!("“{name}” has no known problem."), "Changes apply at once, at all gateways.".to_owned())
+            let remark = if may_change { "Changes apply at once, in every registry that asks it." } else { "" };
+            (format!("“{name}” has no known problem."), remark.to_owned())
         }
     };
     let used_by = |registry: FullRegistry| {
@@ -109,7 +111,8 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
     };
     let registries = visit.registries().await?.into_iter().filter_map(used_by).collect();
     let pull_limit = PullLimitSection::read(visit, upstream).await;
-    visit.page(name, &UpstreamPage { upstream, registries, may_change, headline, remark, form, test, pull_limit })
+    visit
+        .page(name, &UpstreamPage { visit, upstream, registries, may_change, headline, remark, form, test, pull_limit })
 }
 
 /// Tests the connection, or saves. A changed connection is tested first, unless the visitor has seen that test fail.
@@ -131,6 +134,9 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
         Ok(fields) => visit.api.call(v1::UPDATE_UPSTREAM.id(id).fields(&fields)).await,
         Err(error) => Err(error),
     };
+    if saved.is_ok() && action == "force" {
+        test_saved(&visit, id).await;
+    }
     match saved {
         Ok(_) => visit.done(&address(id), format!("“{}” was saved.", form.text("name"))),
         Err(error) => render(&visit, &upstream, Form::refused(form, error)?, TestResult::default()).await,

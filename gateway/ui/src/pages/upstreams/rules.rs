@@ -89,7 +89,10 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
     let is_first_allow =
         rule.effect == Effect::Allow && upstream.rules.iter().all(|other| other.effect == Effect::Deny);
     let others = if is_first_allow { " Images that no rule allows are refused then." } else { "" };
-    format!("{past}It applies to “{}” at once, also to cached images.{others} {MIRRORS_GO_PAST}", upstream.common.name)
+    format!(
+        "{past}It applies at once in every registry that asks “{}”, also to cached images.{others} {MIRRORS_GO_PAST}",
+        upstream.common.name
+    )
 }
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {

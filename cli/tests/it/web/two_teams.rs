@@ -1,0 +1,193 @@
+//! What the pages say to each role in an installation with two registries, a shared upstream, a rule and a second team.
+
+use std::collections::HashSet;
+
+use roadstead_loadtest::image::Form;
+use roadstead_loadtest::index::Index;
+use roadstead_loadtest::registry::{Auth, Config, Credentials, Upstream};
+use roadstead_testkit::{Roadstead, command, eventually};
+use serde_json::Value;
+
+use super::{Page, Visitor};
+use crate::world::{REPOSITORY, TAG, World};
+
+/// Registry 1 asks `local` and the hardened `dhi`. Registry 2 belongs to the group `shop`, and asks `local` too. Both have pulled
+/// `library/demo:1`. Only the first has pulled `library/old:1`, which `local` denies by now.
+struct Installation {
+    roadstead: Roadstead,
+    world: World,
+    hardened: Upstream,
+    admin: Visitor,
+}
+
+impl Installation {
+    async fn new() -> Self {
+        let world = World::new().await;
+        world.upstream.push("library/old", TAG, &world.image);
+        let hardened = Upstream::start(Config::default()).await.unwrap();
+        hardened.push("demo", "1-debian13", &world.image);
+        let roadstead = world.start();
+        let admin = Visitor::admin(&world, &roadstead).await;
+        let site = Self { roadstead, world, hardened, admin };
+        site.run(&format!("upstream add dhi {} --registry 1 --hardened true", site.hardened.url()));
+        let group = site.admin.send("/ui/settings/groups", &[("path", "shop"), ("registry", "default")]).await;
+        assert_eq!(group.location, "/ui/registries/2", "a new group has a registry");
+        site.run("upstream link local --registry 2");
+
+        site.world.pull(&site.roadstead, TAG).await;
+        site.pull_manifest(1, "library/old", &site.token("ci", "default", "reader")).await;
+        site.pull_manifest(2, REPOSITORY, &site.token("checkout", "shop", "reader")).await;
+        site.world.until_recorded(&site.roadstead).await;
+        site.admin.send("/ui/upstreams/1/rules", &[("rule", "deny library/old"), ("confirmed", "yes")]).await;
+        until_it_shows(&site.admin, "/ui/adoption", "checkout (token)").await;
+        site
+    }
+
+    /// Runs a command as the admin, and returns what it prints.
+    fn run(&self, line: &str) -> String {
+        let mut command = command(&self.world.path(""), &line.split(' ').collect::<Vec<_>>());
+        command.env("ROADSTEAD_URL", &self.roadstead.url).env("ROADSTEAD_TOKEN", self.world.admin_token());
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn token(&self, name: &str, group: &str, role: &str) -> String {
+        let created = self.run(&format!("token create {name} --group {group} --role {role} --output json"));
+        serde_json::from_str::<Value>(&created).unwrap()["token"].as_str().unwrap().to_owned()
+    }
+
+    async fn member(&self, group: &str, role: &str) -> Visitor {
+        Visitor::sign_in(&self.world, &self.roadstead, &self.token(&format!("{group}-{role}"), group, role)).await
+    }
+
+    async fn pull_manifest(&self, registry: u64, repository: &str, token: &str) {
+        let url =
+            format!("{}/v2/virtual_registries/container/{registry}/{repository}/manifests/{TAG}", self.roadstead.url);
+        let response = self.world.client.get(url).bearer_auth(token).send().await.unwrap();
+        response.error_for_status().unwrap().bytes().await.unwrap();
+    }
+}
+
+async fn until_it_shows(visitor: &Visitor, target: &str, text: &str) {
+    eventually(&format!("{target} shows {text}"), async || visitor.open(target).await.html.contains(text)).await;
+}
+
+/// Every page that links lead to from the overview, with its address. Of the addresses with one path, only the first is opened.
+async fn linked_pages(visitor: &Visitor) -> Vec<(String, Page)> {
+    let mut targets = vec!["/ui/".to_owned()];
+    let mut paths = HashSet::new();
+    let mut pages = Vec::new();
+    while let Some(target) = targets.pop() {
+        let path = target.split(['?', '#']).next().unwrap();
+        if path.starts_with("/ui/") && paths.insert(path.to_owned()) {
+            let page = visitor.open(&target).await;
+            let links = page.html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+            targets.extend(links.map(|link| link.replace("&#38;", "&")).chain([page.location.clone()]));
+            pages.push((target, page));
+        }
+    }
+    pages
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_role_can_open_all_its_links_and_reads_nothing_false() {
+    let site = Installation::new().await;
+    for (group, role) in [
+        ("default", "admin"),
+        ("default", "maintainer"),
+        ("default", "reader"),
+        ("shop", "maintainer"),
+        ("shop", "reader"),
+    ] {
+        let pages = linked_pages(&site.member(group, role).await).await;
+        assert!(pages.len() > 15, "{role} of {group} has only {} pages", pages.len());
+        for (target, page) in pages {
+            assert!(page.status < 400, "{role} of {group} gets {} at {target}", page.status);
+            for text in ["No image is cached", "Nothing is stored", "$0.00", ">ever<"] {
+                assert!(!page.html.contains(text), "{role} of {group} reads “{text}” at {target}");
+            }
+        }
+    }
+    assert!(site.admin.open("/ui/registries/1").await.html.contains("default (shop"), "equal names are told apart");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_second_team_sees_its_own_pulls_from_the_shared_upstream_and_no_others() {
+    let site = Installation::new().await;
+    let shop = site.member("shop", "maintainer").await;
+    let list = shop.open("/ui/images").await;
+    assert_eq!(list.headline(), "Your group pulled 1 image from shared upstreams.");
+    assert!(list.html.contains("<b>demo</b>:1") && !list.html.contains("<b>old</b>"), "{}", list.html);
+    assert_eq!(shop.open("/ui/search?q=demo").await.location, "/ui/images/library/demo:1?registry=2");
+    let headline = shop.open("/ui/images/library/demo").await.headline();
+    assert!(headline.starts_with("library/demo:1 is cached"), "{headline}");
+    assert!(shop.open("/ui/cluster/space").await.html.contains("takes no space of its own"));
+    assert!(shop.open("/ui/upstreams/1").await.html.contains("ask a maintainer of that group"));
+    let adoption = site.admin.open("/ui/adoption/team?name=token:checkout&group=2").await;
+    assert_eq!(adoption.headline(), "The token “checkout” has no hardened upstream in its group.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms() {
+    let site = Installation::new().await;
+    let denied = site.admin.open("/ui/images/library/old:1?registry=1").await;
+    assert_eq!(denied.headline(), "library/old:1 is denied at “local”.");
+    assert!(!denied.html.contains("Download it now") && !denied.html.contains("docker pull"), "{}", denied.html);
+
+    site.world.upstream.push(REPOSITORY, "2", &Index::new(Form::Oci, vec![site.world.image.clone()]));
+    site.run("cache warm library/demo:2");
+    let allowed = "/ui/images/library/demo:1?registry=1";
+    until_it_shows(&site.admin, allowed, "amd64</td><td class=\"n\">1.05\u{a0}MB").await;
+    assert!(site.admin.open(allowed).await.html.contains("podman pull --tls-verify=false"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_group() {
+    let site = Installation::new().await;
+    let auth = Auth::Basic(Credentials::new("robot", "right"));
+    let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
+    let url = private.url();
+    let add = async |visitor: &Visitor, action| {
+        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let fields = [("name", "own"), ("url", &url), ("username", "robot"), ("password", "wrong"), ("action", action)];
+        visitor.send("/ui/registries/2/add", &[&fields[..], &times[..]].concat()).await.html
+    };
+    let maintainer = site.member("shop", "maintainer").await;
+    let reader = site.member("shop", "reader").await;
+    let other_group = site.member("default", "reader").await;
+    for (visitor, sees_address) in [(&site.admin, true), (&maintainer, false)] {
+        let test = add(visitor, "test").await;
+        assert!(test.contains("/v2/ answers in"), "{test}");
+        assert_eq!(test.contains("<p>to 127.0.0.1</p>"), sees_address);
+    }
+
+    add(&maintainer, "force").await;
+    for (visitor, advice) in [(&maintainer, "Replace the password"), (&reader, "Tell a maintainer of your group.")] {
+        let overview = visitor.open("/ui/").await;
+        assert_eq!(overview.headline(), "Some pulls fail: the upstream “own” refuses our password.");
+        assert!(overview.html.contains(advice), "{}", overview.html);
+    }
+    assert!(!other_group.open("/ui/").await.html.contains("“own”"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn everything_works_only_while_every_upstream_has_answered() {
+    let site = Installation::new().await;
+    site.run("cache warm demo:1-debian13");
+    until_it_shows(&site.admin, "/ui/", "Everything works.").await;
+    site.run("upstream add unasked http://127.0.0.1:1 --registry 2");
+    assert!(!site.admin.open("/ui/").await.html.contains("Everything works."));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_warm_up_is_shown_by_the_overview_the_registry_and_the_command() {
+    let site = Installation::new().await;
+    let reader = site.member("shop", "reader").await;
+    site.run("cache warm library/demo:1 library/dmeo:1 --registry 2 --every 24h");
+    until_it_shows(&reader, "/ui/", "The warm-up of “default” could not download 1 image.").await;
+    let registry = reader.open("/ui/registries/2").await;
+    assert_eq!(registry.headline(), "“default” asks 1 upstream. Its warm-up failed for 1 image.");
+    assert!(registry.html.contains("<b>dmeo</b>:1"), "{}", registry.html);
+    assert!(site.run("cache warm --registry 2").contains("1 of them failed:\n  library/dmeo:1: "));
+}

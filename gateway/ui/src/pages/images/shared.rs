@@ -1,0 +1,81 @@
+//! The images that a group has pulled through upstreams of other groups. The cache of such an upstream would show what the other
+//! groups use, so the list comes from the usage statistics of the group itself.
+
+use askama::Template;
+use roadstead_api::{FullUpstream, Usage, UsageGrouping, UsageQuery, v1};
+use roadstead_proto::image::filter::ImageFilter;
+
+use crate::components::{Excerpt, ImageName};
+use crate::error::Result;
+use crate::format;
+use crate::visit::Visit;
+
+/// Rows of usage that are read, the most pulled first. Each 100 cost a query, and a search finds the others.
+const USAGE_ROWS_MAX: usize = 500;
+
+#[derive(Template)]
+#[template(path = "images/shared.html")]
+pub struct SharedImages<'a> {
+    visit: &'a Visit,
+    /// Whether the group uses an upstream of another group.
+    pub has_upstreams: bool,
+    /// One for each tag and registry, the most pulled first.
+    pub rows: Vec<SharedImage>,
+    pub is_cut: bool,
+}
+
+impl askama::filters::HtmlSafe for SharedImages<'_> {}
+
+pub struct SharedImage {
+    /// As it is pulled, with its tag.
+    pub name: String,
+    pub upstream: String,
+    pub usage: Usage,
+}
+
+impl<'a> SharedImages<'a> {
+    /// The images of the last 30 days whose name contains `text`.
+    pub async fn read(visit: &'a Visit, text: &str) -> Result<Self> {
+        let mut upstreams = if visit.is_admin() { Vec::new() } else { visit.upstreams().await? };
+        upstreams.retain(|upstream| visit.is_foreign(upstream));
+        let has_upstreams = !upstreams.is_empty();
+        let image = (!text.is_empty()).then(|| text.to_ascii_lowercase());
+        let mut usage = Vec::new();
+        if has_upstreams && image.as_ref().is_none_or(|text| text.parse::<ImageFilter>().is_ok()) {
+            let query = UsageQuery { image, group_by: Some(UsageGrouping::Image), ..UsageQuery::default() };
+            usage = visit.api.list(v1::LIST_USAGE.fields(&query), USAGE_ROWS_MAX).await?.entries;
+        }
+        let is_cut = usage.len() >= USAGE_ROWS_MAX;
+        let pulled = usage.into_iter().filter(|usage| usage.pulls > 0);
+        Ok(Self {
+            visit,
+            has_upstreams,
+            rows: pulled.filter_map(|usage| SharedImage::new(usage, &upstreams)).collect(),
+            is_cut,
+        })
+    }
+
+    fn pager(&self) -> Excerpt {
+        Excerpt::page(self.visit.uri.path(), &self.visit.query, "shared", self.rows.len())
+    }
+}
+
+impl SharedImage {
+    /// `None` unless it came from one of `upstreams`.
+    fn new(usage: Usage, upstreams: &[FullUpstream]) -> Option<Self> {
+        let upstream = upstreams.iter().find(|upstream| Some(upstream.common.id) == usage.upstream_id)?;
+        let naming = upstream.naming().filter(|naming| naming.needs_host());
+        let host = naming.as_ref().and_then(|naming| naming.namespaces().find(|host| !host.as_str().contains(':')));
+        let host = host.map(|host| format!("{host}/")).unwrap_or_default();
+        let tag = usage.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
+        Some(Self {
+            name: format!("{host}{}{tag}", usage.image.as_ref()?),
+            upstream: upstream.common.name.clone(),
+            usage,
+        })
+    }
+
+    fn linked(&self) -> ImageName {
+        ImageName::new(&self.name).linked(self.usage.registry_id)
+    }
+}
