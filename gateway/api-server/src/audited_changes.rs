@@ -1,6 +1,6 @@
-//! Describes changes for the audit log (pure): the names of objects and rules, and no other values.
+//! Describes changes for the audit log (pure): the action and its object.
 
-use roadstead_api::{ObjectLine, RuleChanges};
+use roadstead_api::{FieldChange, ObjectLine, RuleChanges};
 use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
@@ -16,6 +16,9 @@ pub(super) struct AuditedChange {
     pub(super) object: ObjectLine,
     /// The group that the object belongs to.
     pub(super) group: Option<GroupId>,
+    pub(super) related: Vec<ObjectLine>,
+    /// `None` if the settings were not compared, as after a refusal.
+    pub(super) values: Option<Vec<FieldChange>>,
     pub(super) rules: Option<RuleChanges>,
 }
 
@@ -23,7 +26,7 @@ pub(super) struct AuditedChange {
 fn change(action: &'static str, id: Option<u64>, name: Option<&str>, group: Option<GroupId>) -> AuditedChange {
     let kind = action.split_once('.').map_or(action, |(kind, _)| kind);
     let object = ObjectLine { kind: kind.to_owned(), id, name: name.map(str::to_owned) };
-    AuditedChange { action, object, group, rules: None }
+    AuditedChange { action, object, group, related: Vec::new(), values: None, rules: None }
 }
 
 /// Describes a connection test, of a stored upstream or of a new one. The target is recorded, because connection tests

@@ -16,6 +16,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::record::ChangeRecord;
@@ -24,6 +25,7 @@ use serde_json::Value;
 use tracing::info;
 
 use crate::audited_changes::{AuditedChange, described};
+use crate::audited_values;
 use crate::error::ApiError;
 use crate::pagination::{ListExtent, PageParams};
 use crate::reply::Reply;
@@ -155,8 +157,25 @@ impl Call {
         open_shared_upstreams: bool,
         rules: Option<RuleChanges>,
     ) -> Result<(Outcome, Configuration), ApiError> {
+        // In its own task, so that the change is recorded even if the client disconnects.
+        let call = self.clone();
+        let task = tokio::spawn(async move { call.apply_and_record(command, open_shared_upstreams, rules).await });
+        task.await.map_err(|error| ApiError::Internal(error.to_string()))?
+    }
+
+    async fn apply_and_record(
+        &self,
+        command: Command,
+        open_shared_upstreams: bool,
+        rules: Option<RuleChanges>,
+    ) -> Result<(Outcome, Configuration), ApiError> {
         let principal = self.caller.name();
-        let before = self.common.snapshots.current();
+        let snapshot = self.common.snapshots.current();
+        // Handlers have just read the configuration, and the reads of a gateway never go back in time.
+        let before = match command {
+            Command::PurgeEntry(_) => None,
+            _ => self.common.meta.configuration(Consistency::Local).await.ok(),
+        };
         let checked = Command::Within {
             quota: self.room(),
             open_shared_upstreams: open_shared_upstreams && self.caller.role == Role::Admin,
@@ -167,10 +186,17 @@ impl Call {
             self.common.changes.fetch_add(1, Ordering::Relaxed);
         }
         let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
-        self.record(AuditedChange { rules, ..described(&command, applied.as_ref().ok(), &before) }, outcome).await;
+        let mut change = AuditedChange { rules, ..described(&command, applied.as_ref().ok(), &snapshot) };
         info!(request = ?self.request, principal.kind, principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
-        let outcome = applied.map_err(|error| with_names(error, &before))?;
-        Ok((outcome, self.common.after_a_change().await?))
+        let result = match applied {
+            Ok(outcome) => self.common.after_a_change().await.map(|after| (outcome, after)),
+            Err(error) => Err(error),
+        };
+        if let Some(before) = &before {
+            audited_values::complete(&mut change, &command, before, result.as_ref().ok().map(|(_, after)| after));
+        }
+        self.record(change, outcome).await;
+        result.map_err(|error| with_names(error, &snapshot))
     }
 
     /// Checks `if_updated_at` before `command` is proposed, and records a conflict as a refused change.
@@ -190,7 +216,19 @@ impl Call {
 
     /// Records in the audit log what the caller did or tried to do.
     pub(super) async fn record(&self, what: AuditedChange, outcome: String) {
-        let AuditedChange { action, object, group, rules } = what;
+        let AuditedChange { action, object, related, group, values, rules } = what;
+        let was_compared = values.is_some();
+        let mut changes = values.unwrap_or_default();
+        changes.retain(|change| change.field != "rules" || rules.is_none());
+        let fields = if was_compared {
+            changes
+                .iter()
+                .map(|change| change.field.clone())
+                .chain(rules.as_ref().map(|_| "rules".to_owned()))
+                .collect()
+        } else {
+            self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect()
+        };
         let record = ChangeRecord {
             at: self.common.clock.now(),
             request: self.request.clone(),
@@ -198,7 +236,9 @@ impl Call {
             group: group.or_else(|| self.about.get().copied()),
             action: action.to_owned(),
             object,
-            fields: self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect(),
+            related,
+            fields,
+            changes,
             rules,
             outcome,
         };

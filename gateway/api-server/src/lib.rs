@@ -6,6 +6,7 @@
 
 pub mod adoption;
 mod audited_changes;
+mod audited_values;
 mod call;
 mod error;
 mod image_listing;

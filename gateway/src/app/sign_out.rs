@@ -47,7 +47,9 @@ impl WebSessions {
             group: Some(GroupId(group_id)),
             action: action.to_owned(),
             object: ObjectLine::default(),
+            related: Vec::new(),
             fields: Vec::new(),
+            changes: Vec::new(),
             rules: None,
             outcome,
         };

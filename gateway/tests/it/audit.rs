@@ -231,7 +231,7 @@ async fn a_change_that_is_refused_because_of_an_earlier_one_is_recorded() {
 }
 
 #[tokio::test]
-async fn a_change_is_recorded_without_the_values() {
+async fn a_change_is_recorded_without_the_password() {
     let (world, _) = with_image(World::start().await, &[1000]).await;
     let path = "/api/v4/virtual_registries/container/registries/1/upstreams";
     let change = async |body: &str| {
@@ -245,7 +245,11 @@ async fn a_change_is_recorded_without_the_values() {
     let found_records = records(&world, "kind=change", 2).await;
     assert_eq!(found_records[1]["action"], "upstream.create");
     assert_eq!(found_records[1]["object"], json!({"type": "upstream", "id": 2, "name": "quay"}));
-    assert_eq!(found_records[1]["fields"], json!(["name", "password", "url", "username"]));
+    assert_eq!(found_records[0]["fields"], json!(["name", "password", "url", "username"]));
+    for (field, new) in [("url", "https://quay.example"), ("password", "(hidden)")] {
+        let change = json!({"field": field, "old": null, "new": new});
+        assert!(found_records[1]["changes"].as_array().unwrap().contains(&change), "{}", found_records[1]);
+    }
     assert_eq!(
         (&found_records[1]["outcome"], &found_records[1]["group_id"], &found_records[1]["principal"]["name"]),
         (&json!("ok"), &json!(1), &json!(ADMIN))

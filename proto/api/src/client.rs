@@ -69,6 +69,11 @@ impl<R> Page<R> {
         self.number("x-total")
     }
 
+    /// The time before which the audit log was not searched, if the search has ended early.
+    pub fn looked_back_to(&self) -> Option<&str> {
+        self.headers.get("x-looked-back-to")?.to_str().ok()
+    }
+
     fn number(&self, header: &str) -> Option<usize> {
         self.headers.get(header)?.to_str().ok()?.parse().ok()
     }

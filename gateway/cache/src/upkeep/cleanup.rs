@@ -260,7 +260,9 @@ impl Cleaner {
             group: Some(policy.group),
             action: "cleanup_policy.run".to_owned(),
             object: ObjectLine { kind: "cleanup_policy".to_owned(), id: None, name: None },
+            related: Vec::new(),
             fields: Vec::new(),
+            changes: Vec::new(),
             rules: None,
             outcome: failure.unwrap_or_else(|| "ok".to_owned()),
         };

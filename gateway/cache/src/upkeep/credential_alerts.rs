@@ -27,7 +27,9 @@ pub async fn run(
             group: Some(group),
             action: "upstream.sign_in".to_owned(),
             object: ObjectLine { kind: "upstream".to_owned(), id: Some(upstream.0), name: Some(name) },
+            related: Vec::new(),
             fields: Vec::new(),
+            changes: Vec::new(),
             rules: None,
             outcome: format!("the upstream refused its stored credentials ({status})"),
         };

@@ -191,7 +191,9 @@ pub(super) fn change(at: Timestamp, action: &str, object: (&str, u64), text: usi
         group: Some(GroupId(1)),
         action: action.to_owned(),
         object: ObjectLine { kind: object.0.to_owned(), id: Some(object.1), name: Some("x".repeat(text)) },
+        related: Vec::new(),
         fields: vec!["url".into(), "password".into()],
+        changes: Vec::new(),
         rules: None,
         outcome: "ok".to_owned(),
     }

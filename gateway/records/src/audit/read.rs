@@ -104,7 +104,7 @@ impl AuditFilter {
         let (kind, registry, upstream) = match &record.body {
             RecordBody::Pull(pull) => (RecordKind::Pull, Some(pull.registry_id), pull.upstream_id),
             RecordBody::Change(change) => {
-                let of = |kind: &str| change.object.id.filter(|_| change.object.kind == kind);
+                let of = |kind: &str| change.related.iter().chain([&change.object]).find(|one| one.kind == kind)?.id;
                 (RecordKind::Change, of("registry"), of("upstream"))
             }
         };

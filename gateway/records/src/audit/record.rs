@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use http::{HeaderValue, Method};
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::RuleRefusal;
-use roadstead_api::{ChangeLine, ObjectLine, PrincipalLine, Record, RecordBody, RuleChanges, iso8601};
+use roadstead_api::{ChangeLine, FieldChange, ObjectLine, PrincipalLine, Record, RecordBody, RuleChanges, iso8601};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, RepositoryName};
@@ -89,8 +89,11 @@ pub struct ChangeRecord {
     /// For example `upstream.update`.
     pub action: String,
     pub object: ObjectLine,
-    /// The names of the fields in the request. Never their values, which may be secret.
+    pub related: Vec<ObjectLine>,
+    /// The names of the changed fields, or of those in a refused request.
     pub fields: Vec<String>,
+    /// Taken from the stored configuration, and never from a request, whose values may be secret.
+    pub changes: Vec<FieldChange>,
     pub rules: Option<RuleChanges>,
     /// `ok`, or the reason of the refusal.
     pub outcome: String,
@@ -181,7 +184,7 @@ impl PullRecord {
 
 impl ChangeRecord {
     pub fn line(self, gateway: &str) -> Record {
-        let Self { at, request, principal, group, action, object, fields, rules, outcome } = self;
+        let Self { at, request, principal, group, action, object, related, fields, changes, rules, outcome } = self;
         Record {
             at: iso8601::format(at),
             gateway: gateway.to_owned(),
@@ -191,7 +194,7 @@ impl ChangeRecord {
             count: None,
             first_at: None,
             is_unverified: false,
-            body: RecordBody::Change(ChangeLine { action, object, fields, rules, outcome }),
+            body: RecordBody::Change(ChangeLine { action, object, related, fields, changes, rules, outcome }),
         }
     }
 }

@@ -68,7 +68,9 @@ fn record(client: IpAddr, times: u64, request: &HeaderValue, at: Timestamp) -> C
         group: None,
         action: "sign_in".to_owned(),
         object: ObjectLine::default(),
+        related: Vec::new(),
         fields: Vec::new(),
+        changes: Vec::new(),
         rules: None,
         outcome: format!("wrong credentials were refused, {times} since the last record"),
     }

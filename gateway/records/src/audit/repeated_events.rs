@@ -190,6 +190,8 @@ impl MergedEvents {
                     change.object.id = None;
                     change.object.name = Some(several());
                     change.rules = None;
+                    change.related.clear();
+                    change.changes.clear();
                 }
                 if self.detail == Detail::Client {
                     change.action = several();
@@ -239,8 +241,8 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
         }
         AuditEvent::Change(record) => {
             let action = (detail != Detail::Client).then_some(&record.action);
-            let object = (&record.object.kind, record.object.id, &record.object.name);
-            let all = is_full.then_some((object, &record.fields, &record.rules, &record.outcome));
+            let object = (&record.object, &record.related);
+            let all = is_full.then_some((object, &record.fields, &record.changes, &record.rules, &record.outcome));
             seeded.hash_one((client, detail, record.group, action, all))
         }
     }

@@ -117,7 +117,9 @@ impl AuditRetention {
             group: None,
             action: "audit_log.delete_day".to_owned(),
             object: ObjectLine { kind: "audit_log".to_owned(), id: None, name: Some(day.to_string()) },
+            related: Vec::new(),
             fields: Vec::new(),
+            changes: Vec::new(),
             rules: None,
             outcome: format!("ok: the log takes more than {limit} bytes"),
         };

@@ -2,16 +2,16 @@
 
 use askama::Template;
 use axum::Router;
+use axum::response::IntoResponse as _;
 use axum::routing::get;
 use http::StatusCode;
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use roadstead_api::client::Page;
-use roadstead_api::{
-    ChangeLine, PullLine, Record, RecordBody, RuleChanges, Time, TrafficFilter, TrafficQuery, TrafficStep, UsageFormat,
-    UsageQuery, v1,
-};
+use roadstead_api::{AuditRow, Record, RecordBody, Request, Time, TrafficFilter, TrafficQuery, TrafficStep, v1};
 use serde_json::json;
 
 use super::rule_form;
+use crate::api::LIST_MAX;
 use crate::components::{Form, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -34,25 +34,9 @@ struct AuditPage<'a> {
     form: Form,
     /// The label, the address, and whether it is the current one.
     filters: [(&'static str, String, bool); 3],
-    rows: Result<Vec<Row>>,
+    rows: Result<Vec<AuditRow>>,
     older: Option<String>,
-}
-
-struct Row {
-    at: Time,
-    who: String,
-    /// Such as "checked" or "changed upstream".
-    verb: String,
-    image: Option<ImageName>,
-    /// The name of what was changed, and its page.
-    object: Option<(String, Option<String>)>,
-    /// The rules that a change adds and removes.
-    rules: Option<String>,
-    count: Option<u64>,
-    result: State,
-    /// Set for a failed pull, which has a story.
-    request: Option<String>,
-    is_unverified: bool,
+    csv: String,
 }
 
 async fn show(visit: Visit) -> Result {
@@ -61,44 +45,112 @@ async fn show(visit: Visit) -> Result {
         return Err(PageError::new(StatusCode::FORBIDDEN, message));
     }
     let query = &visit.query;
-    let days = query.parsed("days").unwrap_or(7).clamp(1, 400);
     let kept =
         ["image", "principal", "days"].iter().fold(Fields::default(), |kept, name| kept.with(name, query.text(name)));
     let shown = kept.clone().with("kind", query.text("kind")).with("failed", query.text("failed"));
 
-    let search = json!({
-        "image": query.optional("image"),
-        "principal": query.optional("principal"),
-        "kind": query.optional("kind"),
-        "from": visit.clock.before(days * DAY),
-        "to": query.optional("to"),
-        // Every error contains the empty text.
-        "error": query.has("failed").then_some(""),
-    });
     let page = query.parsed("page").unwrap_or(1);
-    let records = visit.api.page(v1::LIST_AUDIT_RECORDS.unchecked_fields(search).page(page, RECORDS)).await;
+    let records = visit.api.page(search(&visit, query.optional("to")).page(page, RECORDS)).await;
     let older = records.as_ref().ok().and_then(|records| older(&visit, records, shown.clone()));
+    let csv = shown.clone().with("to", query.text("to")).link("/ui/audit/csv");
     let (form, rows) = match records {
         Err(error) if error.status == StatusCode::BAD_REQUEST => (Form::refused(&shown, error)?, Ok(Vec::new())),
-        records => (
-            Form::new(shown.with("days", days)),
-            records.map(|page| page.entries.into_iter().filter_map(Row::of).collect()),
-        ),
+        records => (Form::new(shown.with("days", days(query))), records.map(|page| AuditRow::all(&page.entries))),
     };
     let filters = [
         ("Everything", kept.link("/ui/audit"), !query.has("kind") && !query.has("failed")),
         ("Changes", kept.clone().with("kind", "change").link("/ui/audit"), query.text("kind") == "change"),
         ("Failed pulls", kept.clone().with("failed", true).link("/ui/audit"), query.has("failed")),
     ];
-    visit.page("Audit log", &AuditPage { visit: &visit, headline: headline(&visit).await, form, filters, rows, older })
+    let is_filtered = ["image", "principal", "days", "kind", "failed", "to"].iter().any(|name| query.has(name));
+    let headline = match &rows {
+        Ok(rows) if is_filtered => summary(query, rows, older.is_none() && !query.has("to")),
+        _ => today(&visit).await,
+    };
+    visit.page("Audit log", &AuditPage { visit: &visit, headline, form, filters, rows, older, csv })
+}
+
+fn days(query: &Fields) -> u32 {
+    query.parsed("days").unwrap_or(7).clamp(1, 400)
+}
+
+fn search(visit: &Visit, to: Option<String>) -> Request<Vec<Record>> {
+    let query = &visit.query;
+    v1::LIST_AUDIT_RECORDS.unchecked_fields(json!({
+        "image": query.optional("image"),
+        "principal": query.optional("principal"),
+        "kind": query.optional("kind"),
+        "from": visit.clock.before(days(query) * DAY),
+        "to": to,
+        // Every error contains the empty text.
+        "error": query.has("failed").then_some(""),
+    }))
 }
 
 async fn download(visit: Visit) -> Result {
-    let query = UsageQuery { format: Some(UsageFormat::Csv), ..UsageQuery::default() };
-    visit.download(v1::LIST_USAGE.fields(&query), "usage.csv").await
+    let records = visit.api.list(search(&visit, Some(end(&visit))), LIST_MAX).await?;
+    let mut text = "time,who,what,details,result,digests,request_id,verified\r\n".to_owned();
+    for row in AuditRow::all(&records.entries) {
+        let Record { at, request_id, .. } = row.first().clone();
+        let mut digests: Vec<&str> = row.pulls().filter_map(|pull| pull.digest.as_deref()).collect();
+        digests.dedup();
+        let verified = (!row.is_unverified()).to_string();
+        let cells = [
+            at,
+            row.who(),
+            row.what(),
+            row.details().join("; "),
+            row.result(),
+            digests.join(" "),
+            request_id,
+            verified,
+        ];
+        text += &(cells.map(|cell| csv_cell(&cell)).join(",") + "\r\n");
+    }
+    if records.next().is_some() || records.looked_back_to().is_some() {
+        text += ",,Older records are left out. `roadstead audit` reads them.,,,,,\r\n";
+    }
+    let headers =
+        [(CONTENT_TYPE, "text/csv; charset=utf-8"), (CONTENT_DISPOSITION, "attachment; filename=\"audit.csv\"")];
+    Ok((headers, text).into_response())
 }
 
-async fn headline(visit: &Visit) -> String {
+/// Clients choose names and request IDs. A spreadsheet must not run them as formulas.
+fn csv_cell(text: &str) -> String {
+    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+    format!("\"{guard}{}\"", text.replace('"', "\"\""))
+}
+
+/// Counts what a filter has found. `is_all` says whether the rows are all of its time span.
+fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
+    let noun = |row: &AuditRow| match &row.first().body {
+        RecordBody::Pull(_) if row.has_failed() => "failed pull",
+        RecordBody::Pull(_) => "pull",
+        RecordBody::Change(change)
+            if row.has_failed() || change.action.contains("sign_") || change.action.ends_with(".test") =>
+        {
+            "other event"
+        }
+        RecordBody::Change(_) => "change",
+    };
+    let count = |wanted: &str| {
+        let number: u64 = rows.iter().filter(|row| noun(row) == wanted).map(|row| row.first().count.unwrap_or(1)).sum();
+        (number > 0).then(|| counted(number, wanted))
+    };
+    let counts: Vec<String> = ["pull", "failed pull", "change", "other event"].into_iter().filter_map(count).collect();
+    let found = match (&counts[..], query.text("kind")) {
+        ([], _) if query.has("failed") => "No failed pull".to_owned(),
+        ([], kind @ ("change" | "pull")) => format!("No {kind}"),
+        ([], _) => "No record".to_owned(),
+        _ => format::list(&counts),
+    };
+    let [image, who] = [("of", "image"), ("by", "principal")]
+        .map(|(word, name)| query.optional(name).map(|text| format!(" {word} “{text}”")).unwrap_or_default());
+    let span = format!("in the last {}", format::span((days(query) * DAY).as_secs()));
+    format!("{found}{image}{who} {}.", if is_all { &span } else { "on this page" })
+}
+
+async fn today(visit: &Visit) -> String {
     let since_midnight = TrafficFilter::since(visit.clock.midnight(visit.clock.now).into());
     let today = visit.api.call(v1::SHOW_TRAFFIC.fields(&TrafficQuery::new(since_midnight, TrafficStep::Total))).await;
     match today
@@ -115,117 +167,49 @@ async fn headline(visit: &Visit) -> String {
 }
 
 /// Pages count from a fixed end, so that new records do not shift them.
+fn end(visit: &Visit) -> String {
+    visit.query.optional("to").unwrap_or_else(|| Time::from(visit.clock.now).to_string())
+}
+
 fn older(visit: &Visit, records: &Page<Record>, filter: Fields) -> Option<String> {
     let filter = match records.next() {
-        Some(page) => {
-            let end = visit.query.optional("to").unwrap_or_else(|| Time::from(visit.clock.now).to_string());
-            filter.with("to", end).with("page", page)
-        }
-        None => filter.with("to", records.headers.get("x-looked-back-to")?.to_str().ok()?),
+        Some(page) => filter.with("to", end(visit)).with("page", page),
+        None => filter.with("to", records.looked_back_to()?),
     };
     Some(filter.link("/ui/audit"))
 }
 
-impl Row {
-    fn of(record: Record) -> Option<Self> {
-        let principal = &record.principal;
-        let row = Self {
-            at: Time::parse(&record.at)?.into(),
-            who: if principal.kind == "token" {
-                principal.name.clone()
-            } else {
-                let subject = principal.subject.as_ref().map(|subject| format!(" ({subject})")).unwrap_or_default();
-                format!("{} {}{subject}", principal.kind, principal.name)
-            },
-            verb: String::new(),
-            image: None,
-            object: None,
-            rules: None,
-            count: record.count,
-            result: State::new(Sign::Well, "done"),
-            request: None,
-            is_unverified: record.is_unverified,
-        };
-        match record.body {
-            RecordBody::Pull(pull) => row.of_pull(&pull, record.request_id),
-            RecordBody::Change(change) => Some(row.of_change(change)),
-        }
-    }
+fn time(row: &AuditRow) -> Time {
+    row.first().time().unwrap_or_default().into()
+}
 
-    fn of_pull(self, pull: &PullLine, request: String) -> Option<Self> {
-        let has_failed = pull.status >= 400 || pull.error.is_some();
-        let (verb, name) = match (pull.operation.as_str(), pull.method.as_str()) {
-            ("manifest", method) => {
-                let separator = if pull.reference.contains(':') { '@' } else { ':' };
-                (
-                    if has_failed {
-                        "tried to pull"
-                    } else if method == "HEAD" {
-                        "checked"
-                    } else {
-                        "got the manifest of"
-                    },
-                    format!("{}{separator}{}", pull.image, pull.reference),
-                )
-            }
-            _ if has_failed => ("tried to pull a layer of", pull.image.clone()),
-            _ => return None,
-        };
-        let result = match (pull.status, pull.cache.as_str()) {
-            (404, _) => State::new(Sign::Warn, "not found"),
-            (401 | 403, _) => State::new(Sign::Warn, "denied"),
-            (status, _) if has_failed => State::new(Sign::Bad, format!("{status}, failed")),
-            (_, "miss" | "collapsed") => {
-                State::new(Sign::Well, format!("from {}", pull.upstream.as_deref().unwrap_or("an upstream")))
-            }
-            _ => State::new(Sign::Well, "from the cache"),
-        };
-        let image =
-            if name.contains('*') { ImageName::new(name) } else { ImageName::new(name).linked(Some(pull.registry_id)) };
-        let requested = pull.requested.as_ref().map(|name| format!("in place of {}", rule_form::short(name)));
-        let rules =
-            requested.or_else(|| Some(format!("with the warning “{}”", rule_form::short(pull.warning.as_ref()?))));
-        let request = has_failed.then_some(request);
-        Some(Self { verb: verb.to_owned(), image: Some(image), result, rules, request, ..self })
-    }
+fn image(row: &AuditRow) -> Option<ImageName> {
+    let registry = row.pulls().next()?.registry_id;
+    let [_, name, _] = row.phrase();
+    Some(if name.contains('*') { ImageName::new(name) } else { ImageName::new(name).linked(Some(registry)) })
+}
 
-    fn of_change(self, change: ChangeLine) -> Self {
-        let (kind, action) = change.action.split_once('.').unwrap_or(("", &change.action));
-        let page = match (kind, change.object.id) {
-            _ if action == "delete" => None,
-            ("upstream", Some(id)) => Some(format!("/ui/upstreams/{id}")),
-            ("registry", Some(id)) => Some(format!("/ui/registries/{id}")),
-            _ => None,
-        };
-        let result = if change.outcome == "ok" { self.result.clone() } else { State::new(Sign::Warn, &change.outcome) };
-        // A form sends all its fields, and their list would say nothing.
-        let verb = match (action, &change.fields[..]) {
-            ("sign_in" | "sign_out", _) if kind.is_empty() => {
-                let verb = if change.outcome == "ok" { "signed" } else { "tried to sign" };
-                action.replace("sign_", &format!("{verb} "))
-            }
-            ("update", [field]) => format!("changed the {} of {kind}", field.replace('_', " ")),
-            _ => past_tense(kind, action),
-        };
-        let rules = change.rules.as_ref().map(rules_text);
-        Self { verb, object: change.object.name.map(|name| (name, page)), rules, result, ..self }
+/// The page of the object that a change names.
+fn object_page(row: &AuditRow) -> Option<String> {
+    let RecordBody::Change(change) = &row.first().body else { return None };
+    match (change.object.kind.as_str(), change.object.id?) {
+        _ if change.action.ends_with(".delete") => None,
+        ("upstream", id) => Some(format!("/ui/upstreams/{id}")),
+        ("registry", id) => Some(format!("/ui/registries/{id}")),
+        _ => None,
     }
 }
 
-fn rules_text(RuleChanges { added, removed, more }: &RuleChanges) -> String {
-    let lists = [("Adds", added), ("Deletes", removed)].into_iter().filter(|(_, rules)| !rules.is_empty());
-    let sentences = lists.map(|(verb, rules)| format!("{verb} “{}”.", rules.join("”, “")));
-    let rest = (*more > 0).then(|| format!("And {} more.", format::count(*more)));
-    sentences.chain(rest).collect::<Vec<_>>().join(" ")
+fn details(row: &AuditRow) -> String {
+    let text = row.details().join("; ");
+    if row.pulls().next().is_some() { rule_form::short(&text) } else { text }
 }
 
-fn past_tense(kind: &str, action: &str) -> String {
-    let verb = match action {
-        "update" => "changed".to_owned(),
-        "put" => "set".to_owned(),
-        "run" => "ran".to_owned(),
-        "sign_in" => "signed in at".to_owned(),
-        _ => format!("{}ed", action.trim_end_matches('e')),
+fn result(row: &AuditRow) -> State {
+    let sign = match row.pulls().next().map(|pull| pull.status) {
+        _ if !row.has_failed() => Sign::Well,
+        None | Some(401 | 403 | 404) => Sign::Warn,
+        Some(_) => Sign::Bad,
     };
-    format!("{verb} {}", kind.replace('_', " "))
+    State::new(sign, row.result())
 }

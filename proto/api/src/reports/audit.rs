@@ -107,13 +107,33 @@ pub struct ChangeLine {
     pub action: String,
     /// The object of the action.
     pub object: ObjectLine,
-    /// The names of the given fields.
+    /// The upstream and the registry of a link, or the registry of a new upstream. Absent for other objects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub related: Vec<ObjectLine>,
+    /// The names of the fields that changed. For a refused change or a test, those of the request.
     pub fields: Vec<String>,
+    /// The old and new values of the fields that changed. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<FieldChange>,
     /// The rules of a registry, an upstream or GitLab that the change adds and removes. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<RuleChanges>,
     /// `ok`, or the reason of the failure.
     pub outcome: String,
+}
+
+/// Stands for the value of a password.
+pub const HIDDEN: &str = "(hidden)";
+
+/// A field before and after a change. A password is `(hidden)`, and certificates are their SHA-256.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+pub struct FieldChange {
+    /// Its name, such as `on_error`.
+    pub field: String,
+    /// The value before; null if it had none.
+    pub old: Option<String>,
+    /// The value after; null if it has none.
+    pub new: Option<String>,
 }
 
 /// Bounds the size of a record.
@@ -145,7 +165,7 @@ impl RuleChanges {
 }
 
 /// An object of the configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectLine {
     /// Its type, such as `upstream`.
     #[serde(rename = "type")]

@@ -3,6 +3,7 @@
 mod activity;
 mod adoption;
 mod audit;
+mod audit_row;
 mod cache_entry;
 mod cluster;
 mod expiry;
@@ -16,6 +17,7 @@ mod usage;
 pub use activity::*;
 pub use adoption::*;
 pub use audit::*;
+pub use audit_row::*;
 pub use cache_entry::*;
 pub use cluster::*;
 pub use expiry::*;

@@ -1,0 +1,204 @@
+//! Finds the names and the old and new values for the audit record of a change (pure).
+//!
+//! They come from the configuration before and after the change, which has no secret in the clear. If two requests change one
+//! object at the same moment, each record may also show the values of the other.
+
+use std::collections::BTreeSet;
+
+use roadstead_api::{self as api, FieldChange, HIDDEN, ObjectLine};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::text::abbreviated;
+use serde_json::{Value, json};
+
+use crate::audited_changes::AuditedChange;
+
+/// Longest value in a record, in characters.
+const VALUE_MAX: usize = limits::DESCRIPTION_MAX;
+
+/// Adds names and values to a change. `after` is `None` if it was refused.
+pub(super) fn complete(
+    change: &mut AuditedChange,
+    command: &Command,
+    before: &Configuration,
+    after: Option<&Configuration>,
+) {
+    change.related = related(command, before).unwrap_or_default();
+    let old = settings(change, before).unwrap_or_default();
+    let new = after.and_then(|after| settings(change, after)).unwrap_or_default();
+    let name = old["name"].as_str().or(new["name"].as_str()).map(str::to_owned);
+    change.object.name = change.object.name.take().or(name);
+    // A claim rule that moves shows the settings of two groups, so only admins may read its record.
+    if old["group"].is_string() && new["group"].is_string() && old["group"] != new["group"] {
+        change.group = None;
+    }
+    change.values =
+        after.map(|after| differences(&old, &new).into_iter().chain(password(&change.object, before, after)).collect());
+}
+
+fn related(command: &Command, all: &Configuration) -> Option<Vec<ObjectLine>> {
+    let (registry, upstream) = match command {
+        Command::Link { registry, upstream, .. } => (*registry, Some(*upstream)),
+        Command::CreateUpstream { registry, .. } => (*registry, None),
+        Command::MoveLink { id, .. } | Command::Unlink(id) => {
+            all.links.iter().find(|link| link.id == *id).map(|link| (link.registry, Some(link.upstream)))?
+        }
+        _ => return None,
+    };
+    let registry = find_registry(all, registry.0)?;
+    let object = |kind: &str, id, name| ObjectLine { kind: kind.to_owned(), id: Some(id), name };
+    let upstream = upstream.map(|id| object("upstream", id.0, upstream_name(all, registry, id)));
+    Some(upstream.into_iter().chain([object("registry", registry.id.0, Some(registry.name.clone()))]).collect())
+}
+
+fn find_registry(all: &Configuration, id: u64) -> Option<&Registry> {
+    all.registries.iter().find(|registry| registry.id == RegistryId(id))
+}
+
+fn group_path(all: &Configuration, id: GroupId) -> Option<&str> {
+    all.groups.iter().find(|group| group.id == id).map(|group| group.path.as_str())
+}
+
+/// An upstream that another group shares with the registry has that group before its name.
+fn upstream_name(all: &Configuration, registry: &Registry, id: UpstreamId) -> Option<String> {
+    let upstream = all.upstreams.iter().find(|upstream| upstream.id == id)?;
+    let name = &upstream.settings.name;
+    Some(if upstream.group == registry.group {
+        name.clone()
+    } else {
+        format!("{}/{name}", group_path(all, upstream.group)?)
+    })
+}
+
+fn lookup_order(all: &Configuration, registry: &Registry) -> Vec<String> {
+    let links = all.links.iter().filter(|link| link.registry == registry.id);
+    links.filter_map(|link| upstream_name(all, registry, link.upstream)).collect()
+}
+
+fn texts(items: &[impl ToString]) -> Value {
+    items.iter().map(ToString::to_string).collect()
+}
+
+/// The settings of the changed object by their names in the API. `None` if it does not exist, or has none.
+fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
+    let id = change.object.id;
+    Some(match change.object.kind.as_str() {
+        "group" => json!({ "name": group_path(all, GroupId(id?)) }),
+        "link" => json!({ "upstreams": lookup_order(all, find_registry(all, change.related.last()?.id?)?) }),
+        "registry" => registry_settings(all, find_registry(all, id?)?),
+        "upstream" => upstream_settings(&all.upstreams.iter().find(|upstream| Some(upstream.id.0) == id)?.into()),
+        "token" => {
+            let token = api::Token::new(all.tokens.iter().find(|token| Some(token.id.0) == id)?, None);
+            let group = group_path(all, GroupId(token.group_id));
+            json!({ "name": token.name, "group": group, "role": token.role, "expires_at": token.expires_at })
+        }
+        "identity_provider" => {
+            let provider = all.identity_providers.iter().find(|provider| Some(provider.id.0) == id)?;
+            json!(api::IdentityProviderSpec::from(&provider.settings))
+        }
+        "claim_rule" => {
+            let rule = all.claim_rules.iter().find(|rule| Some(rule.id.0) == id)?;
+            let provider = all.identity_providers.iter().find(|provider| provider.id == rule.settings.provider)?;
+            let api::ClaimRuleSpec { claims, role, .. } = api::ClaimRule::from(rule).settings;
+            let claims: Vec<_> = claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            let group = group_path(all, rule.settings.group);
+            json!({ "provider": provider.settings.name.as_str(), "claims": claims, "group": group, "role": role })
+        }
+        "gitlab" => json!({ "url": all.gitlab.as_ref()?.url.as_str() }),
+        "cleanup_policy" => {
+            let policy = all.cleanup_policies.iter().find(|policy| Some(policy.group) == change.group)?;
+            json!({
+                "name": group_path(all, policy.group),
+                "enabled": policy.settings.enabled,
+                "keep_n_days_after_download": policy.settings.keep.days(),
+                "cadence": policy.settings.cadence.days(),
+                "notify_on_success": policy.settings.notify_on_success,
+                "notify_on_failure": policy.settings.notify_on_failure,
+            })
+        }
+        _ => return None,
+    })
+}
+
+fn registry_settings(all: &Configuration, registry: &Registry) -> Value {
+    let warm_up = json!(registry.warm_up.as_ref().map(api::ScheduledWarmUp::from));
+    json!({
+        "name": registry.name,
+        "group": group_path(all, registry.group),
+        "description": registry.description,
+        "prefix": registry.pull_prefix(),
+        "anonymous_pull": registry.anonymous_pull,
+        "official_images": registry.official_images,
+        "upstreams": lookup_order(all, registry),
+        "rules": texts(&registry.rules.to_vec()),
+        "warm_up_images": warm_up["images"],
+        "warm_up_platforms": warm_up["platforms"],
+        "warm_up_every_hours": warm_up["every_hours"],
+    })
+}
+
+fn upstream_settings(upstream: &api::FullUpstream) -> Value {
+    let all = json!(upstream);
+    let names = api::spec::upstream_settings().map(|field| field.name.as_str()).chain(["name", "url"]);
+    let mut settings: Value = names.map(|name| (name, all[name].clone())).collect();
+    settings["username"] = json!(upstream.common.username.as_deref().map(abbreviated));
+    settings["ca"] = json!(upstream.ca.as_ref().map(|pem| Digest::sha256(pem.as_bytes()).to_string()));
+    settings["rules"] = texts(&upstream.rules);
+    settings
+}
+
+/// Only the pair of user name and password can be compared, so the password of another user counts as another one.
+fn password(object: &ObjectLine, before: &Configuration, after: &Configuration) -> Option<FieldChange> {
+    let id = UpstreamId(object.id.filter(|_| object.kind == "upstream")?);
+    let [old, new] = [before, after]
+        .map(|all| all.upstreams.iter().find(|upstream| upstream.id == id)?.settings.credentials.as_ref());
+    let is_same = old.zip(new).map_or(old == new, |(old, new)| old.is_same_pair(new));
+    let [old, new] = [old, new].map(|credentials| credentials.map(|_| HIDDEN.to_owned()));
+    (!is_same).then(|| FieldChange { field: "password".to_owned(), old, new })
+}
+
+/// A created or deleted object is null on one side. Its name and its switches that are off are left out.
+fn differences(old: &Value, new: &Value) -> Vec<FieldChange> {
+    let is_whole = old.is_null() || new.is_null();
+    let fields: BTreeSet<&String> =
+        [old, new].into_iter().filter_map(Value::as_object).flat_map(|map| map.keys()).collect();
+    let difference = |field: &String| {
+        let (old, new) = (&old[field], &new[field]);
+        if old == new || (is_whole && (field == "name" || *old == false || *new == false)) {
+            return None;
+        }
+        let change = FieldChange { field: field.clone(), old: text(old, new), new: text(new, old) };
+        (change.old.is_some() || change.new.is_some()).then_some(change)
+    };
+    fields.into_iter().filter_map(difference).collect()
+}
+
+/// Of a list that is too long, the text has the items that the `other` one lacks.
+fn text(value: &Value, other: &Value) -> Option<String> {
+    let text = match (value, other) {
+        (Value::Null, _) => return None,
+        (Value::String(text), _) => text.clone(),
+        (Value::Array(items), Value::Array(others)) if value.to_string().len() > VALUE_MAX => {
+            let own = items.iter().filter(|item| !others.contains(item)).filter_map(Value::as_str);
+            own.chain(["…"]).collect::<Vec<_>>().join(", ")
+        }
+        (Value::Array(items), _) => items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
+        _ => value.to_string(),
+    };
+    (!text.is_empty()).then(|| text.chars().take(VALUE_MAX).chain(text.chars().nth(VALUE_MAX).map(|_| '…')).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_shows_the_items_that_differ() {
+        let list = |last: u32| json!({ "owns": texts(&(0..900).chain([last]).collect::<Vec<_>>()) });
+        let found = json!(differences(&list(1000), &list(2000)));
+        assert_eq!(found, json!([{ "field": "owns", "old": "1000, …", "new": "2000, …" }]));
+    }
+}

@@ -1,0 +1,241 @@
+//! The audit log in words, with one row for each pull or change. The page, its CSV and `roadstead audit` show the same rows.
+
+use std::time::Duration;
+
+use super::audit::{ChangeLine, FieldChange, HIDDEN, PullLine, Record, RecordBody, RuleChanges};
+
+/// How long after a request another one of the same client can continue its pull.
+const SAME_PULL: Duration = Duration::from_secs(60);
+
+/// A change, or the requests for manifests that make up one pull: for a tag, its index, and the image of one platform.
+#[derive(Debug, Clone)]
+pub struct AuditRow {
+    /// Oldest first, and never empty.
+    records: Vec<Record>,
+    /// Whether the client has gone on to the layers.
+    is_closed: bool,
+}
+
+impl PullLine {
+    fn has_failed(&self) -> bool {
+        self.status >= 400 || self.error.is_some()
+    }
+}
+
+fn pull_of(record: &Record) -> Option<&PullLine> {
+    match &record.body {
+        RecordBody::Pull(pull) => Some(pull),
+        RecordBody::Change(_) => None,
+    }
+}
+
+impl AuditRow {
+    /// Records and rows are newest first. Delivered layers get no row.
+    pub fn all(records: &[Record]) -> Vec<Self> {
+        let mut rows: Vec<Self> = Vec::new();
+        for record in records.iter().rev() {
+            if let Some(pull) = pull_of(record) {
+                let mut open = rows.iter_mut().rev().filter(|row| row.is_open_for(record, pull));
+                if pull.operation == "blob" && !pull.has_failed() {
+                    open.for_each(|row| row.is_closed = true);
+                    continue;
+                }
+                if let Some(row) = open.find(|row| row.first().count == record.count && row.continues_with(pull)) {
+                    row.records.push(record.clone());
+                    continue;
+                }
+            }
+            rows.push(Self { records: vec![record.clone()], is_closed: false });
+        }
+        rows.reverse();
+        rows
+    }
+
+    fn is_open_for(&self, record: &Record, pull: &PullLine) -> bool {
+        let first = self.first();
+        let is_same = |own: &PullLine| {
+            (own.registry_id, &own.image, &own.client) == (pull.registry_id, &pull.image, &pull.client)
+        };
+        !self.is_closed
+            && pull_of(first).is_some_and(is_same)
+            && first.principal == record.principal
+            && first.time().zip(record.time()).is_some_and(|(first, next)| next.distance(first) <= SAME_PULL)
+    }
+
+    fn continues_with(&self, next: &PullLine) -> bool {
+        let Some(last) = self.pulls().last() else { return false };
+        if next.method != "GET" || next.operation != "manifest" || next.has_failed() != last.has_failed() {
+            return false;
+        }
+        let is_same_manifest = next.reference == last.reference || Some(&next.reference) == last.digest.as_ref();
+        let may_be_platform = next.reference.contains(':') && !next.has_failed() && !is_same_manifest;
+        match self.pulls().filter(|pull| pull.method == "GET").count() {
+            0 => is_same_manifest || may_be_platform,
+            1 => may_be_platform,
+            _ => false,
+        }
+    }
+
+    pub fn records(&self) -> &[Record] {
+        &self.records
+    }
+
+    pub fn first(&self) -> &Record {
+        &self.records[0]
+    }
+
+    /// The requests of a pull. Empty for a change.
+    pub fn pulls(&self) -> impl Iterator<Item = &PullLine> {
+        self.records.iter().filter_map(pull_of)
+    }
+
+    pub fn has_failed(&self) -> bool {
+        match &self.first().body {
+            RecordBody::Pull(pull) => pull.has_failed(),
+            RecordBody::Change(change) => change.outcome != "ok",
+        }
+    }
+
+    /// A token by its name, and other principals with their kind.
+    pub fn who(&self) -> String {
+        let principal = &self.first().principal;
+        match (principal.kind.as_str(), &principal.subject) {
+            ("token", _) => principal.name.clone(),
+            ("system", _) => "Roadstead".to_owned(),
+            (kind, Some(subject)) => format!("{kind} {} ({subject})", principal.name),
+            (kind, None) => format!("{kind} {}", principal.name).trim_end().to_owned(),
+        }
+    }
+
+    /// What happened, in three parts: the words before the name of the image or object, that name, and the words after it.
+    pub fn phrase(&self) -> [String; 3] {
+        let [verb, name, rest] = match &self.first().body {
+            RecordBody::Change(change) => change_phrase(change),
+            RecordBody::Pull(pull) if pull.operation == "blob" => {
+                ["tried to pull a layer of".to_owned(), pull.image.clone(), String::new()]
+            }
+            RecordBody::Pull(pull) => {
+                let done = if self.pulls().all(|pull| pull.method == "HEAD") { "checked" } else { "pulled" };
+                let verb = if pull.has_failed() { "tried to pull" } else { done };
+                let separator = if pull.reference.contains(':') { '@' } else { ':' };
+                [verb.to_owned(), format!("{}{separator}{}", pull.image, pull.reference), String::new()]
+            }
+        };
+        let times = self.first().count.filter(|count| *count > 1).map(|count| format!(" {count} times"));
+        [verb, name, (rest + &times.unwrap_or_default()).trim_start().to_owned()]
+    }
+
+    /// The whole phrase.
+    pub fn what(&self) -> String {
+        self.phrase().into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+    }
+
+    /// The values and rules that a change has set, or what a rule did to a pull.
+    pub fn details(&self) -> Vec<String> {
+        match &self.first().body {
+            RecordBody::Pull(pull) => {
+                let requested = pull.requested.as_ref().map(|name| format!("in place of {name}"));
+                requested
+                    .or_else(|| Some(format!("with the warning “{}”", pull.warning.as_ref()?)))
+                    .into_iter()
+                    .collect()
+            }
+            RecordBody::Change(change) => {
+                change.changes.iter().map(field_text).chain(change.rules.as_ref().map(rules_text)).collect()
+            }
+        }
+    }
+
+    pub fn is_unverified(&self) -> bool {
+        self.records.iter().any(|record| record.is_unverified)
+    }
+
+    pub fn result(&self) -> String {
+        let fetched = self.pulls().find(|pull| matches!(pull.cache.as_str(), "miss" | "collapsed"));
+        match &self.first().body {
+            RecordBody::Change(change) if self.has_failed() => change.outcome.clone(),
+            RecordBody::Change(_) => "done".to_owned(),
+            RecordBody::Pull(pull) => match (pull.status, fetched) {
+                (404, _) => "not found".to_owned(),
+                (401 | 403, _) => "denied".to_owned(),
+                (status, _) if pull.has_failed() => format!("{status}, failed"),
+                (_, Some(pull)) => format!("from {}", pull.upstream.as_deref().unwrap_or("an upstream")),
+                (_, None) => "from the cache".to_owned(),
+            },
+        }
+    }
+}
+
+fn change_phrase(change: &ChangeLine) -> [String; 3] {
+    let (kind, action) = change.action.split_once('.').unwrap_or(("", &change.action));
+    let regular = format!("{}ed", action.trim_end_matches('e'));
+    let (present, past, preposition) = match (kind, action) {
+        ("link", "create") => ("add", "added", "to"),
+        ("link", "delete") => ("remove", "removed", "from"),
+        ("", "sign_in") => ("sign in", "signed in", ""),
+        (_, "sign_in") => ("sign in at", "signed in at", ""),
+        (_, "sign_out") => ("sign out", "signed out", ""),
+        (_, "take_over") => ("take over", "took over", ""),
+        (_, "update" | "*") => ("change", "changed", ""),
+        (_, "put") => ("set", "set", ""),
+        (_, "run") => ("run", "ran", ""),
+        _ => (action, regular.as_str(), "in"),
+    };
+    let verb = if change.outcome == "ok" || action == "test" { past.to_owned() } else { format!("tried to {present}") };
+    let related = |kind: &str| change.related.iter().find(|object| object.kind == kind)?.name.clone();
+    let own_name = change.object.name.clone().or_else(|| change.object.id.map(|id| id.to_string()));
+    let (kind, name) = related("upstream").map_or((kind, own_name.unwrap_or_default()), |name| ("upstream", name));
+    let rest = related("registry").map(|name| format!("{preposition} registry {name}")).unwrap_or_default();
+    [format!("{verb} {}", kind.replace('_', " ")).trim_end().to_owned(), name, rest]
+}
+
+fn field_text(FieldChange { field, old, new }: &FieldChange) -> String {
+    match (old.as_deref(), new.as_deref()) {
+        (Some(HIDDEN), Some(HIDDEN)) => format!("{field}: replaced"),
+        (Some(old), Some(new)) => format!("{field}: {old} → {new}"),
+        (Some(old), None) => format!("{field}: was {old}"),
+        (None, new) => format!("{field}: {}", new.unwrap_or_default()),
+    }
+}
+
+fn rules_text(RuleChanges { added, removed, more }: &RuleChanges) -> String {
+    let lists = [("Adds", added), ("Deletes", removed)].into_iter().filter(|(_, rules)| !rules.is_empty());
+    let sentences = lists.map(|(verb, rules)| format!("{verb} “{}”.", rules.join("”, “")));
+    sentences.chain((*more > 0).then(|| format!("And {more} more."))).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A request such as `ci GET 1`. The tag `1` is the index `d:index`, and the tag `gone` does not exist.
+    fn record(request: &str) -> Record {
+        let [who, method, reference] = request.split(' ').collect::<Vec<_>>()[..] else { panic!("{request}") };
+        let record = json!({
+            "at": "2030-01-01T00:00:00.000Z", "gateway": "a", "request_id": "1", "kind": "pull", "registry_id": 1,
+            "principal": {"kind": "token", "name": who}, "method": method, "image": "a", "reference": reference,
+            "operation": if reference == "d:layer" { "blob" } else { "manifest" },
+            "digest": if reference == "1" { "d:index" } else { reference },
+            "status": if reference == "gone" { 404 } else { 200 }, "cache": "hit", "bytes": 0, "duration_ms": 0,
+        });
+        serde_json::from_value(record).unwrap()
+    }
+
+    #[test]
+    fn each_pull_has_one_row() {
+        for (requests, expected) in [
+            ("ci HEAD 1, ci GET d:index, ci GET d:image, ci GET d:layer", "pulled a:1"),
+            ("ci GET 1, ci GET 1, ci GET d:image, ci GET d:image", "pulled a:1, pulled a:1"),
+            ("ci HEAD 1, ci HEAD 1", "checked a:1, checked a:1"),
+            ("ci HEAD gone, ci GET gone", "tried to pull a:gone"),
+            ("ci GET 1, other GET d:image", "pulled a:1, pulled a@d:image"),
+            ("ci GET 1, ci GET d:layer, ci GET d:other", "pulled a:1, pulled a@d:other"),
+        ] {
+            let records: Vec<Record> = requests.rsplit(", ").map(record).collect();
+            let rows: Vec<String> = AuditRow::all(&records).iter().rev().map(AuditRow::what).collect();
+            assert_eq!(rows.join(", "), expected, "{requests}");
+        }
+    }
+}
