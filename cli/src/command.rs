@@ -9,7 +9,7 @@ use roadstead_client::{self, credential_helper};
 
 use crate::settings::{Overrides, PullOptions, without_empty_variables};
 use crate::startup::restore::Wanted;
-use crate::{cluster, gateway, healthcheck, kubernetes, node, serve, tls};
+use crate::{cluster, gateway, healthcheck, help, kubernetes, node, serve, tls};
 
 /// The requested command.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(crate) enum Request {
 
 const AFTER_HELP: &str = "\
 Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080, stores its
-data in ./roadstead-data and pulls from Docker Hub, MCR and Quay. Run `roadstead help serve` for details.
+data in ./roadstead-data and pulls from Docker Hub, MCR and Quay. `roadstead help COMMAND` explains a command.
 
 Exit codes: 0 success; 1 failure; 64 invalid command line or configuration.";
 
@@ -121,7 +121,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
     } else if omits_the_command(arguments.get(1)) {
         arguments.insert(arguments.len().min(1), "serve".into());
     }
-    let matches = without_empty_variables(CommandLine::command()).try_get_matches_from(arguments)?;
+    let matches = without_empty_variables(help::grouped(CommandLine::command())).try_get_matches_from(arguments)?;
     Ok(match CommandLine::from_arg_matches(&matches)?.command {
         Command::Serve { options, restore } => Request::Serve(options, restore),
         Command::Gateway(flags) => Request::Gateway(flags),
@@ -169,6 +169,17 @@ mod tests {
     }
 
     #[test]
+    fn every_command_is_in_one_group_of_the_help() {
+        let program = CommandLine::command();
+        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
+        let mut grouped = help::GROUPS.map(|(_, names)| names).concat();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+    }
+
+    #[test]
     fn serve_is_the_default_command() {
         for words in [&["roadstead"][..], &["roadstead", "serve"]] {
             assert_eq!(serve_options(words).unwrap(), PullOptions::default(), "{words:?}");
@@ -181,7 +192,7 @@ mod tests {
     fn help_and_version_are_options_of_the_program() {
         let output = |words| serve_options(words).unwrap_err().to_string();
         assert_eq!(output(&["roadstead", "--version"]), concat!("roadstead ", env!("CARGO_PKG_VERSION"), "\n"));
-        assert!(output(&["roadstead", "--help"]).contains("Commands:"));
+        assert!(output(&["roadstead", "--help"]).contains("Everyday commands:\n  serve "));
         assert!(output(&["roadstead", "serve", "--help"]).contains("ROADSTEAD_SECRET_KEY"));
         assert!(output(&["roadstead", "help", "serve"]).contains("ROADSTEAD_SECRET_KEY"));
     }

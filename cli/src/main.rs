@@ -10,6 +10,7 @@ mod command;
 mod directory;
 mod gateway;
 mod healthcheck;
+mod help;
 mod kubernetes;
 mod node;
 mod serve;

@@ -111,6 +111,7 @@ impl LocalMeta {
         match timeout(self.quorum_timeout, self.group.ensure_linearizable(option)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(&forward)),
+            Ok(Err(RaftError::APIError(_))) => Err(MetaError::Unavailable("the leader reaches no quorum".to_owned())),
             Ok(Err(error)) => Err(MetaError::Unavailable(error.to_string())),
             Err(_) => Err(MetaError::Unavailable(self.no_quorum())),
         }

@@ -56,6 +56,19 @@ pub fn abbreviated(text: &str) -> String {
     beginning.chain(text.chars().nth(SHOWN).map(|_| '…')).collect()
 }
 
+/// A measured size in decimal units, with three digits: `1.00 TB`, `41.8 GB`, `412 MB`.
+pub fn size(bytes: u64) -> String {
+    let mut value = bytes as f64;
+    let mut units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"].into_iter();
+    let mut unit = units.next();
+    while value >= 999.5 {
+        value /= 1000.0;
+        unit = units.next();
+    }
+    let decimals = if unit == Some("B") { 0 } else { usize::from(value < 99.95) + usize::from(value < 9.995) };
+    format!("{value:.decimals$} {}", unit.unwrap_or_default())
+}
+
 /// The contract counts characters, as a database does, not bytes.
 fn check_length(text: &str, max: usize) -> Result<(), TextError> {
     if text.chars().count() > max { Err(TextError::Long(max)) } else { Ok(()) }

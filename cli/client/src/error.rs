@@ -64,6 +64,10 @@ pub enum ClientError {
         "the connection test failed: {0}; `roadstead upstream update` corrects the address, the credentials or the authority"
     )]
     ConnectionTest(String),
+    #[error(
+        "the upstream was not added, because its connection test failed: {0}; correct that, or add it anyway with --no-test"
+    )]
+    NotAdded(String),
     #[error("cannot open {} for the new token; the admin token is unchanged", path.display())]
     TokenFile { path: PathBuf, source: std::io::Error },
     #[error("cannot generate a key, because the system has no randomness: {0}")]
@@ -95,11 +99,11 @@ pub enum ClientError {
     NeedsAccount(&'static str),
     #[error("the registry has no rule {0}; see `roadstead rule list`")]
     NoRule(usize),
-    #[error("not cached: {0}; `roadstead cache list` shows what is")]
+    #[error("not cached: {0}; `roadstead image list` shows what is")]
     NotCached(String),
     #[error("not cached at the upstreams of the token's group: {0}")]
     NotCachedInGroup(String),
-    #[error("no cause was found; `roadstead cache explain IMAGE` shows what a pull would do now")]
+    #[error("no cause was found; `roadstead image explain IMAGE` shows what a pull would do now")]
     NoCause,
     /// Number of failed `doctor` checks.
     #[error("failed checks: {0}")]

@@ -16,10 +16,10 @@ mod upstream_failure;
 use std::cell::Cell;
 use std::ffi::OsString;
 
-pub use commands::credential_helper;
+pub use commands::login::credential_helper;
 use commands::{
-    adoption, apply, cache, client_config, doctor, export, group, key, login, registry, rule, tag, token, upstream,
-    usage, why,
+    adoption, apply, audit, cache, client_config, doctor, export, group, image, key, login, registry, rule, status,
+    tag, token, upstream, usage, why,
 };
 pub use error::{ClientError, PlanError};
 use output::CommandOutput;
@@ -44,6 +44,21 @@ Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment
 #[derive(Debug, clap::Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
+    /// Show the pulls of the last day, the registries, and the upstreams that fail
+    #[command(after_help = AFTER_HELP)]
+    Status(Flat<NoFlags>),
+    /// Print a link that signs in to the web interface
+    #[command(after_help = AFTER_HELP)]
+    Ui(Flat<NoFlags>),
+    /// List, explain, download and delete cached images
+    #[command(after_help = AFTER_HELP)]
+    Image(Of<image::Command>),
+    /// The same as `image list`
+    #[command(hide = true, after_help = AFTER_HELP)]
+    Images(Flat<image::ListFlags>),
+    /// Show who pulled and changed what
+    #[command(long_about = audit::LONG_ABOUT, after_help = AFTER_HELP)]
+    Audit(Flat<audit::Flags>),
     /// List, create and delete groups, which keep teams apart
     #[command(long_about = group::LONG_ABOUT, after_help = AFTER_HELP)]
     Group(Of<group::Command>),
@@ -68,7 +83,7 @@ pub enum Command {
     /// Manage the keys that encrypt secrets, and those that sign tokens
     #[command(after_help = AFTER_HELP)]
     Key(Of<key::Command>),
-    /// List and delete cache entries, show the space they take, and explain where an image would come from
+    /// Show the entries of the cache and their space, verify them, and collect garbage
     #[command(after_help = AFTER_HELP)]
     Cache(Of<cache::Command>),
     /// Find out why a pull failed or was slow, from what the client printed
@@ -129,6 +144,10 @@ pub struct Plan {
 /// All files and variables that the task needs have been read.
 #[derive(Debug)]
 enum Task {
+    Status,
+    Ui,
+    Image(image::Command),
+    Audit(audit::Flags),
     Group(group::Command),
     Registry(registry::Command),
     Upstream(upstream::Task),
@@ -164,6 +183,11 @@ pub fn plan(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> Re
             let connection = Connection::of_login(Login { url, token: None, ca: None })?;
             return Ok(Plan { connection, format: command.access.output, task: Task::Logout(files) });
         }
+        Command::Status(command) => (command.access, Task::Status),
+        Command::Ui(command) => (command.access, Task::Ui),
+        Command::Image(command) => (command.access, Task::Image(command.command)),
+        Command::Images(command) => (command.access, Task::Image(image::Command::List(command.flags))),
+        Command::Audit(command) => (command.access, Task::Audit(command.flags)),
         Command::Group(command) => (command.access, Task::Group(command.command)),
         Command::Registry(command) => (command.access, Task::Registry(registry::checked(command.command)?)),
         Command::Upstream(command) => (command.access, Task::Upstream(upstream::plan(command.command, &variable)?)),
@@ -197,6 +221,10 @@ pub fn run(plan: Plan) -> Result<(), ClientError> {
             }
         };
         match plan.task {
+            Task::Status => say(status::run(&api).await?),
+            Task::Ui => say(login::ui::run(&api).await?),
+            Task::Image(command) => image::run(&api, command, say).await?,
+            Task::Audit(flags) => say(audit::run(&api, flags).await?),
             Task::Group(command) => say(group::run(&api, command).await?),
             Task::Registry(command) => say(registry::run(&api, command).await?),
             Task::Upstream(task) => upstream::run(&api, task, say).await?,

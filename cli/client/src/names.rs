@@ -67,6 +67,8 @@ pub(super) type NamedColumn<T> = (&'static str, fn(&T, &Names) -> String);
 /// The names of groups, and those of registries and upstreams if they were added. An unknown object is shown by its number.
 #[derive(Debug, Default)]
 pub(super) struct Names {
+    /// That of the server, with its port.
+    host: String,
     groups: HashMap<u64, String>,
     registries: HashMap<u64, Label>,
     upstreams: HashMap<u64, Label>,
@@ -78,7 +80,7 @@ impl Names {
     }
 
     pub(super) async fn of_groups(api: &Api) -> Result<Self, ApiError> {
-        Ok(Self::new(&api.list("list groups", v1::LIST_GROUPS).await?))
+        Ok(Self { host: api.host(), ..Self::new(&api.list("list groups", v1::LIST_GROUPS).await?) })
     }
 
     pub(super) async fn with_registries(self, api: &Api) -> Result<Self, ApiError> {
@@ -101,6 +103,11 @@ impl Names {
 
     pub(super) fn registry(&self, id: u64) -> String {
         name(&self.registries, id)
+    }
+
+    /// What clients write before the name of an image.
+    pub(super) fn pull_prefix(&self, registry: &FullRegistry) -> String {
+        cell(format_args!("{}/{}/", self.host, registry.pull_prefix))
     }
 
     pub(super) fn upstream(&self, id: u64) -> String {

@@ -7,6 +7,7 @@ use roadstead_api::Time;
 use roadstead_cli_common::api::Received;
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
+pub(super) use roadstead_proto::text::size;
 use serde_json::Value;
 
 /// Result of a command in both formats.
@@ -71,7 +72,7 @@ impl ProgressLine {
     /// Shows how many bytes are done. Without a total, only the text.
     pub(super) fn show(&self, done: u64, total: u64, text: String) {
         let template =
-            if total > 0 { "{bar:30} {binary_bytes}/{binary_total_bytes}  {msg}" } else { "{spinner} {msg}" };
+            if total > 0 { "{bar:30} {decimal_bytes}/{decimal_total_bytes}  {msg}" } else { "{spinner} {msg}" };
         self.0.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
         self.0.set_length(total);
         self.0.set_position(done);
@@ -92,20 +93,22 @@ pub(super) fn optional(value: Option<&impl Display>) -> String {
     value.map_or_else(|| UNKNOWN.to_owned(), cell)
 }
 
+pub(super) fn joined(items: impl IntoIterator<Item = impl Display>) -> String {
+    let items: Vec<String> = items.into_iter().map(cell).collect();
+    if items.is_empty() { UNKNOWN.to_owned() } else { items.join(", ") }
+}
+
 pub(super) fn yes_or_no(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 
-/// Formats a number of bytes with one decimal place.
-pub(super) fn size(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    match UNITS.iter().find(|(_, size)| bytes >= *size) {
-        Some((unit, size)) => {
-            let tenths = u128::from(bytes) * 10 / u128::from(*size);
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
-        }
-        None => format!("{bytes} B"),
-    }
+/// An image with its tag, or with the first twelve digits of its digest.
+pub(super) fn short_image(repository: &str, reference: &str) -> String {
+    cell(if reference.contains(':') {
+        format!("{repository}@{}", reference.get(.."sha256:".len() + 12).unwrap_or(reference))
+    } else {
+        format!("{repository}:{reference}")
+    })
 }
 
 /// Formats a time to the second.
@@ -145,14 +148,5 @@ mod tests {
         assert_eq!(cell("\u{1b}[2Jci\n"), "?[2Jci?");
         assert_eq!(seconds("2030-01-02T03:04:05.678Z"), "2030-01-02 03:04:05");
         assert_eq!(seconds("\u{1b}"), "?");
-    }
-
-    #[test]
-    fn sizes_have_a_unit() {
-        for (bytes, text) in
-            [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (5 << 30, "5.0 GiB"), (u64::MAX, "16777215.9 TiB")]
-        {
-            assert_eq!(size(bytes), text);
-        }
     }
 }

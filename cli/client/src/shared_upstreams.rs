@@ -9,7 +9,7 @@ use crate::find::{Identified, Named as _, identify};
 use crate::names::{self, Names};
 
 /// The ID, the name and the group's path of each upstream that the token sees and does not own.
-async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, String)>, ClientError> {
+pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, String)>, ClientError> {
     let caller = api.call("find the token's group", v1::WHOAMI).await?;
     if caller.role == Role::Admin {
         return Ok(Vec::new());

@@ -21,6 +21,7 @@ pub struct OrderedUpstream<'a> {
     pub has_credentials: bool,
     /// Also if it is asked only under its host.
     pub owns_names: bool,
+    pub is_hardened: bool,
 }
 
 impl OrderedUpstream<'_> {
@@ -42,9 +43,14 @@ pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec
     let asked_for_all: Vec<_> = upstreams.filter(|upstream| !upstream.owns_names).collect();
     let warning = |(at, private): (usize, &OrderedUpstream<'a>)| {
         let public = asked_for_all[at + 1..].iter().find(|later| private.is_more_private_than(later))?.name;
+        let remedy = if private.is_hardened {
+            "set its `owns` to `*` (--owns '*') if its images have names of one word, such as python; library/python then stays public"
+        } else {
+            "list its images in `owns`, such as with --owns 'my-team/**'"
+        };
         Some(format!(
             "upstream `{}` looks private and is asked before `{public}` for every image, so its outage can stop public \
-             images, and public images can take its names: list its images in `owns`",
+             images, and public images can take its names: {remedy}",
             private.name
         ))
     };
@@ -59,7 +65,7 @@ mod tests {
     fn only_a_private_upstream_without_owned_names_before_a_public_one_is_reported() {
         let upstream = |(name, has_credentials, owns_names)| {
             let url = format!("https://{name}").parse().unwrap();
-            OrderedUpstream { name, url, has_credentials, owns_names }
+            OrderedUpstream { name, url, has_credentials, owns_names, is_hardened: false }
         };
         let hub = ("docker.io", true, false);
         for (order, count) in [

@@ -2,8 +2,12 @@
 
 use std::error::Error;
 use std::fmt::{self, Display};
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
+
+use clap::error::ErrorKind;
+
+use crate::text_forms::wrapped_help;
 
 /// Failure at run time.
 pub const FAILURE: u8 = 1;
@@ -12,7 +16,17 @@ pub const USAGE: u8 = 64;
 
 /// Exit code after `--help`, `--version` or an invalid command line.
 pub fn after_parsing(error: &clap::Error) -> ExitCode {
-    let printed = error.print();
+    let help = |is_terminal: bool| {
+        let is_styled = is_terminal && std::env::var_os("NO_COLOR").is_none();
+        wrapped_help(&if is_styled { error.render().ansi().to_string() } else { error.to_string() })
+    };
+    let printed = match error.kind() {
+        ErrorKind::DisplayHelp => write!(io::stdout(), "{}", help(io::stdout().is_terminal())),
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            write!(io::stderr(), "{}", help(io::stderr().is_terminal()))
+        }
+        _ => error.print(),
+    };
     if error.use_stderr() {
         return ExitCode::from(USAGE);
     }

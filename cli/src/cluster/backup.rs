@@ -58,7 +58,7 @@ pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<S
         size += chunk.data.len() as u64;
         if last_progress.elapsed() >= PROGRESS_INTERVAL {
             last_progress = Instant::now();
-            progress(format_args!("{} MiB received", size >> 20));
+            progress(format_args!("{} received", roadstead_proto::text::size(size)));
         }
     }
     if size == 0 {

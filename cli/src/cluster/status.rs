@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
 use roadstead_proto::pb::meta::v1::FleetMember;
+use roadstead_proto::text::size;
 use roadstead_proto::time::{Timestamp, WrongClock};
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 use serde_json::{Value, json};
@@ -89,8 +90,8 @@ fn node_line(node: &NodeStatus, end: Option<u64>, now: Timestamp) -> Vec<String>
         if node.voter { "yes" } else { "no" }.to_owned(),
         number(node.applied),
         number(lag(node, end)),
-        if_answered(bytes(node.log_bytes)),
-        if_answered(bytes(node.state_bytes)),
+        if_answered(size(node.log_bytes)),
+        if_answered(size(node.state_bytes)),
         certificate(node.certificate_expires_at, now),
         if_answered(shown(&node.version)),
     ]
@@ -123,19 +124,6 @@ fn certificate(expires_at: Option<u64>, now: Timestamp) -> String {
 
 fn seconds(millis: u64) -> String {
     format!("{}.{} s", millis / 1000, millis % 1000 / 100)
-}
-
-/// Formats a size with one decimal place.
-fn bytes(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    match UNITS.iter().find(|(_, size)| bytes >= *size) {
-        // Computed in tenths, with a type that is wide enough for them.
-        Some((unit, size)) => {
-            let tenths = u128::from(bytes) * 10 / u128::from(*size);
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
-        }
-        None => format!("{bytes} B"),
-    }
 }
 
 fn rfc3339(millis: u64) -> String {

@@ -128,7 +128,7 @@ impl Directory {
         }
         let mut bytes = [0; 8];
         getrandom::fill(&mut bytes).map_err(|error| failed(io::Error::other(error.to_string())))?;
-        let name = format!("gateway-{}", encode_hex(&bytes));
+        let name = format!("gw-{}", encode_hex(&bytes));
         private_file::create(&path, &Secret::new(name.as_str())).map_err(failed)?;
         Ok(GatewayId(name))
     }

@@ -65,6 +65,7 @@ fn deviations(settings: &Settings) -> Vec<String> {
         name: &upstream.settings.name,
         url: upstream.settings.url.clone(),
         has_credentials: upstream.credentials.is_some() || upstream.settings.has_account(),
+        is_hardened: upstream.settings.hardened,
         owns_names: upstream.settings.host_only || !upstream.settings.owns.patterns().is_empty(),
     })));
     for network in settings.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {

@@ -69,7 +69,7 @@ pub(crate) struct PullOptions {
 
     /// Whether pulls from every registry work without a token [default: false; for `serve`, true on this machine if --listen is a
     /// loopback address and neither --trusted-proxy nor --public-url is set]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) anonymous_pull: Option<bool>,
 
     /// File with certificate authorities (PEM) to trust for upstreams, besides those of the system

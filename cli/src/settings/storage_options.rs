@@ -65,10 +65,10 @@ pub(crate) struct S3Options {
     #[arg(id = "storage-s3-endpoint", long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
     /// Whether requests have the bucket in the path instead of the host name [default: true with an endpoint]
-    #[arg(id = "storage-s3-path-style", long, value_name = "BOOL")]
+    #[arg(id = "storage-s3-path-style", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) path_style: Option<bool>,
     /// Whether the endpoint may be without TLS
-    #[arg(id = "storage-s3-allow-http", long, value_name = "BOOL")]
+    #[arg(id = "storage-s3-allow-http", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) allow_http: Option<bool>,
     /// File with certificate authorities (PEM) to trust besides those of the system
     #[arg(id = "storage-s3-ca", long, value_name = "FILE")]
@@ -102,7 +102,7 @@ pub(crate) struct GcsOptions {
     #[arg(id = "storage-gcs-endpoint", long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
     /// Whether the endpoint may be without TLS
-    #[arg(id = "storage-gcs-allow-http", long, value_name = "BOOL")]
+    #[arg(id = "storage-gcs-allow-http", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) allow_http: Option<bool>,
     /// File with certificate authorities (PEM) to trust besides those of the system
     #[arg(id = "storage-gcs-ca", long, value_name = "FILE")]
@@ -129,7 +129,7 @@ pub(crate) struct AzureOptions {
     #[arg(id = "storage-azure-endpoint", long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
     /// Whether the endpoint may be without TLS
-    #[arg(id = "storage-azure-allow-http", long, value_name = "BOOL")]
+    #[arg(id = "storage-azure-allow-http", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) allow_http: Option<bool>,
     /// File with certificate authorities (PEM) to trust besides those of the system
     #[arg(id = "storage-azure-ca", long, value_name = "FILE")]

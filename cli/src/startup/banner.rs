@@ -135,6 +135,8 @@ impl fmt::Display for Banner {
             let minutes = SignInLink::LIFETIME.as_secs() / 60;
             writeln!(f, "\nOpen the web interface as admin. This link works once, for {minutes} minutes:\n")?;
             writeln!(f, "  {}{}", self.url(), link.expose())?;
+        } else {
+            writeln!(f, "\n`roadstead ui` prints a link that signs in to the web interface.")?;
         }
         if !self.anonymous_pull {
             let host = shell_word(self.host());
@@ -220,6 +222,8 @@ Roadstead {version} is ready.
   Admin token  in /data/admin-token
   Metrics      http://127.0.0.1:8081/metrics
   Data         /data
+
+`roadstead ui` prints a link that signs in to the web interface.
 
 The first command to try:
 

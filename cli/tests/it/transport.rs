@@ -31,8 +31,8 @@ async fn an_upstream_authority_is_trusted_when_configured() {
     let named = world.upstream_arg();
     let distrusting = Roadstead::start(world.serve(&["--upstream", &named]));
     unreachable(&world, &distrusting).await;
-    distrusting.logged("UnknownIssuer");
-    distrusting.logged("add the authority with `roadstead upstream update NAME --upstream-ca FILE`");
+    distrusting.logged("no trusted authority");
+    distrusting.logged("add its certificate authority to the upstream with `--upstream-ca FILE`");
     distrusting.stop();
 
     let trusting = Roadstead::start(world.serve(&["--upstream", &named, "--upstream-ca", "ca.pem"]));

@@ -38,6 +38,16 @@ impl WebSessions {
         self.meta.is_signed_out(caller.identity(), ends_at).await
     }
 
+    /// Uses up a sign-in link at all gateways, and returns whether it was unused. The check and the write are two steps, so
+    /// requests of the same moment may both succeed.
+    pub async fn use_link(&self, caller: &Caller, ends_at: Timestamp) -> Result<bool, MetaError> {
+        let owner = format!("link {}", caller.identity());
+        if self.meta.is_signed_out(owner.clone(), ends_at).await? {
+            return Ok(false);
+        }
+        self.meta.propose(Command::SignOut { owner, ends_at }).await.map(|_| true)
+    }
+
     async fn record(&self, action: &str, caller: &Caller, request: &HeaderValue, outcome: String) {
         let Caller { kind, name, subject, token_id, group_id, .. } = caller.clone();
         let record = ChangeRecord {

@@ -262,7 +262,7 @@ fn describe(error: &PullError) -> ErrorResponse {
         PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry.0)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
             "{UNKNOWN_NAMESPACE}{namespace} (parameter ns): add an upstream with its address, or mark a mirror of it \
-             with `roadstead upstream update NAME --stands-for {}`",
+             with `--stands-for {}`",
             shell_word(namespace)
         )),
         PullError::Range { size } => ErrorResponse::plain(

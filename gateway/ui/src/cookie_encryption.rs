@@ -33,10 +33,8 @@ pub struct Unsealed {
 impl SealedCookie {
     /// The value of `Set-Cookie`.
     pub fn set(&self, keyring: &Keyring, browser: &Browser, content: &Secret) -> Result<HeaderValue> {
-        let content = Secret::new(format!("{} {}", browser.clock.now.after(self.lifetime).0, content.expose()));
-        let sealed = keyring.seal(self.purpose, &content).map_err(PageError::internal)?;
-        let bytes = [&sealed.key_id[..], &sealed.nonce, &sealed.ciphertext].concat();
-        Ok(browser.set_cookie(self.name, &URL_SAFE_NO_PAD.encode(bytes), self.lifetime))
+        let value = seal(keyring, self.purpose, browser.clock.now.after(self.lifetime), content)?;
+        Ok(browser.set_cookie(self.name, &value, self.lifetime))
     }
 
     /// The value of `Set-Cookie`.
@@ -46,13 +44,25 @@ impl SealedCookie {
 
     /// `None` if the cookie is missing, changed or expired.
     pub fn get(&self, keyring: &Keyring, browser: &Browser) -> Option<Unsealed> {
-        let bytes = URL_SAFE_NO_PAD.decode(browser.cookie(self.name)?).ok()?;
-        let (key_id, rest) = bytes.split_first_chunk()?;
-        let (nonce, ciphertext) = rest.split_first_chunk()?;
-        let sealed = SealedSecret { key_id: *key_id, nonce: *nonce, ciphertext: ciphertext.to_vec() };
-        let content = keyring.open(self.purpose, &sealed).ok()?;
-        let (end, content) = content.expose().split_once(' ')?;
-        let ends_at = Timestamp(end.parse().ok()?);
-        (browser.clock.now < ends_at).then(|| Unsealed { ends_at, content: Secret::new(content) })
+        unseal(keyring, self.purpose, browser.clock.now, &browser.cookie(self.name)?)
     }
+}
+
+/// Encrypts a secret with its expiry, as text for a cookie or a URL.
+pub fn seal(keyring: &Keyring, purpose: Purpose, ends_at: Timestamp, content: &Secret) -> Result<String> {
+    let content = Secret::new(format!("{} {}", ends_at.0, content.expose()));
+    let sealed = keyring.seal(purpose, &content).map_err(PageError::internal)?;
+    Ok(URL_SAFE_NO_PAD.encode([&sealed.key_id[..], &sealed.nonce, &sealed.ciphertext].concat()))
+}
+
+/// `None` if the text is changed or expired, or has another purpose.
+pub fn unseal(keyring: &Keyring, purpose: Purpose, now: Timestamp, text: &str) -> Option<Unsealed> {
+    let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+    let (key_id, rest) = bytes.split_first_chunk()?;
+    let (nonce, ciphertext) = rest.split_first_chunk()?;
+    let sealed = SealedSecret { key_id: *key_id, nonce: *nonce, ciphertext: ciphertext.to_vec() };
+    let content = keyring.open(purpose, &sealed).ok()?;
+    let (end, content) = content.expose().split_once(' ')?;
+    let ends_at = Timestamp(end.parse().ok()?);
+    (now < ends_at).then(|| Unsealed { ends_at, content: Secret::new(content) })
 }

@@ -30,15 +30,7 @@ pub fn counted(number: impl Borrow<u64>, noun: &str) -> String {
 
 /// `1.00 TB`, `41.8 GB`, `412 MB`.
 pub fn bytes(number: impl Borrow<u64>) -> String {
-    let mut value = *number.borrow() as f64;
-    let mut units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"].into_iter();
-    let mut unit = units.next();
-    while value >= 999.5 {
-        value /= 1000.0;
-        unit = units.next();
-    }
-    let decimals = if unit == Some("B") { 0 } else { usize::from(value < 99.95) + usize::from(value < 9.995) };
-    format!("{value:.decimals$}\u{a0}{}", unit.unwrap_or_default())
+    roadstead_proto::text::size(*number.borrow()).replace(' ', "\u{a0}")
 }
 
 /// `96 %`. Only nothing is 0 %, and only everything 100 %.

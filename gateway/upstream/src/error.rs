@@ -211,14 +211,15 @@ impl UpstreamFault {
         match self {
             Self::Connection(cause) => format!("connection failed: {cause}"),
             Self::ForbiddenAddress(cause) => cause.clone(),
-            Self::Timeout(waited) => format!("no response within {waited:?}"),
+            Self::Timeout(waited) => format!("no response within {:.1} s", waited.as_secs_f64()),
             Self::CredentialsSealed(cause) => format!("the stored credentials cannot be decrypted: {cause}"),
             Self::ForeignRealm(host) => format!("the token endpoint at {host} {FOREIGN_REALM}"),
             Self::Redirect(cause) => format!("redirect not followed: {cause}"),
             Self::BadAnswer(cause) => format!("invalid response: {cause}"),
             Self::Damaged(cause) => format!("damaged content: {cause}"),
             Self::Paused { fault, retry_in } => {
-                format!("requests are paused for {retry_in:?} after an earlier fault: {}", fault.detail())
+                let seconds = retry_in.as_millis().div_ceil(1000);
+                format!("requests are paused for {seconds} s after an earlier fault: {}", fault.detail())
             }
             Self::RateLimited { .. }
             | Self::Status { .. }

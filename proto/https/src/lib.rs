@@ -7,6 +7,7 @@
 mod client;
 mod key_exchange;
 mod pem;
+mod plain_errors;
 mod proxy;
 mod signatures;
 mod verification_budget;
@@ -14,4 +15,5 @@ mod verifier;
 
 pub use client::{HttpVersion, advice, client_builder, tls_config};
 pub use pem::{Certificates, ClientIdentity, PemError};
+pub use plain_errors::plain_error;
 pub use proxy::{Proxies, Proxy, ProxyError};

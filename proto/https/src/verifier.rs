@@ -130,7 +130,9 @@ fn refusal(error: Error, can_pin: bool) -> rustls::Error {
         // Each client advises its own setting for this error.
         Error::UnknownIssuer => return rustls::CertificateError::UnknownIssuer.into(),
         Error::CertNotValidForName(webpki::InvalidNameContext { expected, presented }) => {
-            let presented = presented.iter().take(20).map(|name| name.replace(char::is_control, "?")).collect();
+            // webpki writes a name as `DnsName("a.example")`.
+            let bare = |name: &String| name.split(['(', ')']).nth(1).unwrap_or(name).replace(char::is_control, "?");
+            let presented = presented.iter().take(20).map(bare).collect();
             return rustls::CertificateError::NotValidForNameContext { expected, presented }.into();
         }
         Error::CertExpired { .. } | Error::InvalidCertValidity => ("it or an issuer has expired: renew it", false),

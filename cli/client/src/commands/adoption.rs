@@ -15,7 +15,7 @@ use crate::output::{CommandOutput, cell, optional, time};
 pub(crate) const LONG_ABOUT: &str = "\
 Show how many pulls use hardened images, and which teams and images are left.
 
-Pulls from an upstream count as hardened after `roadstead upstream update NAME --hardened true`. Another image could be replaced if
+Pulls from an upstream count as hardened after `roadstead upstream update UPSTREAM --hardened`. Another image could be replaced if
 that upstream has a repository of the same name with a tag of the same or a newer version, or if `--counterparts` names one.
 Refused requests for such an image count too, because a client with a mirror then gets it elsewhere.";
 
@@ -51,7 +51,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> 
 
 fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     if adoption.hardened_upstreams.is_empty() {
-        return "No upstream of a registry is marked as hardened. Mark one with `roadstead upstream update NAME --hardened true`.\n"
+        return "No upstream of a registry is marked as hardened. Mark one with `roadstead upstream update UPSTREAM --hardened`.\n"
             .to_owned();
     }
     if adoption.total.pulls == 0 {
@@ -165,7 +165,7 @@ pub(super) fn image(repository: &str, tag: Option<&str>) -> String {
 }
 
 /// Rounded, but 0 % and 100 % only if they are exact.
-fn percent(part: u64, whole: u64) -> String {
+pub(super) fn percent(part: u64, whole: u64) -> String {
     if whole == 0 {
         return "-".to_owned();
     }

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::error::ClientError;
 use crate::find::identify;
+use crate::names::Names;
 use crate::output::{Column, CommandOutput, cell, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -72,7 +73,7 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result<Comma
         "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream add NAME URL --registry {}\n      \
          roadstead token create NAME --group {}\n",
         cell(&registry.common.name),
-        cell(&registry.pull_prefix),
+        Names::of_groups(api).await?.pull_prefix(&registry),
         identify::<FullRegistry>(api, &id.to_string()).await.map(|registry| shell_word(&registry.name))?,
         shell_word(path),
     );

@@ -1,17 +1,19 @@
-//! One module for each command, named as it is typed.
+//! One module for each command, named as it is typed. The other ways to sign in are below `login`.
 
 pub(crate) mod adoption;
 pub(crate) mod apply;
+pub(crate) mod audit;
 pub(crate) mod cache;
 pub(crate) mod client_config;
-pub mod credential_helper;
 pub(crate) mod doctor;
 pub(crate) mod export;
 pub(crate) mod group;
+pub(crate) mod image;
 pub(crate) mod key;
 pub(crate) mod login;
 pub(crate) mod registry;
 pub(crate) mod rule;
+pub(crate) mod status;
 pub(crate) mod tag;
 pub(crate) mod token;
 pub(crate) mod upstream;

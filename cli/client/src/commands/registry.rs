@@ -9,7 +9,7 @@ use super::upstream::in_lookup_order;
 use crate::error::{ClientError, PlanError};
 use crate::find::{Identified, Named as _, find, identify};
 use crate::names::{NamedColumn, Names};
-use crate::output::{CommandOutput, cell, optional, time, yes_or_no};
+use crate::output::{CommandOutput, cell, optional, time};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -71,10 +71,10 @@ pub struct Settings {
     #[arg(long, value_name = "NAME")]
     prefix: Option<String>,
     /// Whether a name of one word that no upstream has means library/NAME at Docker Hub
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     official_images: Option<bool>,
     /// Whether pulls need no token
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     anonymous_pull: Option<bool>,
     /// Also let clients without a token pull from the registry's upstreams of other groups, with their passwords; for admins
     #[arg(long, requires = "anonymous_pull")]
@@ -99,7 +99,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let query = GroupQuery { group_id: group.as_deref().map(GroupName::from) };
             let all = api.list("list registries", v1::LIST_REGISTRIES.fields(&query)).await?;
             CommandOutput::list(
-                &Names::of_groups(api).await?.columns(&COLUMNS),
+                &Names::of_groups(api).await?.columns(LIST_COLUMNS),
                 all,
                 "No registries; create one with `roadstead registry create NAME`.",
             )
@@ -174,13 +174,15 @@ async fn with_settings(
     Ok(api.call(format!("change registry {registry}"), v1::UPDATE_REGISTRY.id(registry.id).fields(&fields)).await?)
 }
 
+pub(super) const LIST_COLUMNS: &[NamedColumn<FullRegistry>] = COLUMNS.split_at(COLUMNS.len() - 1).0;
+
 const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
     ("ID", |registry, _| cell(registry.common.id)),
     ("GROUP", |registry, names| names.group(registry.common.group_id)),
     ("NAME", |registry, _| cell(&registry.common.name)),
     ("UPSTREAMS", |registry, _| registry.registry_upstreams.len().to_string()),
-    ("ANONYMOUS", |registry, _| yes_or_no(registry.anonymous_pull)),
-    ("PREFIX", |registry, _| cell(&registry.pull_prefix)),
-    ("UPDATED", |registry, _| time(&registry.common.updated_at)),
+    ("TOKEN", |registry, _| cell(if registry.needs_token { "needed" } else { "not needed" })),
+    ("PREFIX", |registry, names| names.pull_prefix(registry)),
     ("DESCRIPTION", |registry, _| optional(registry.common.description.as_ref())),
+    ("UPDATED", |registry, _| time(&registry.common.updated_at)),
 ];

@@ -55,6 +55,7 @@ pub enum Command {
         registry: InRegistry,
     },
     /// Remove a rule
+    #[command(alias = "delete")]
     Remove {
         /// Its text, or its number in the list
         rule: String,

@@ -11,6 +11,7 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use crate::error::ClientError;
@@ -54,11 +55,12 @@ pub enum Command {
         /// Its permissions
         #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
         role: Role,
-        /// Time until it expires, such as 90d [default: never]
-        #[arg(long, value_name = "DURATION")]
-        expires_in: Option<DurationText>,
+        /// Time until it expires, or `never`
+        #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
+        expires_in: Lifetime,
     },
     /// Revoke a token
+    #[command(alias = "delete")]
     Revoke {
         /// Its number or name
         token: String,
@@ -69,6 +71,13 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
+}
+
+/// `None` for a token that never expires. With `Option` in the field, clap would expect a parser of the inner type.
+type Lifetime = Option<DurationText>;
+
+fn lifetime(text: &str) -> Result<Lifetime, String> {
+    (text != "never").then(|| text.parse::<DurationText>()).transpose().map_err(|error| format!("{error}, or `never`"))
 }
 
 pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
@@ -94,7 +103,12 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             // Read first: after the change, an error would lose the token.
             let names = Names::of_groups(api).await?;
             let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
-            let text = format!("\nThe token, which is not shown again:\n\n{}\n", cell(&created.token));
+            let text = format!(
+                "\nSign in with the token as the password:\n\n  docker login --username ci {}\n\n\
+                 The token, which is not shown again:\n\n{}\n",
+                shell_word(api.host()),
+                cell(&created.token)
+            );
             CommandOutput::one(&names.columns(&NEW_COLUMNS), created).and(&text)
         }
         Command::Revoke { token } => {

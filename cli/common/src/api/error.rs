@@ -30,7 +30,7 @@ pub enum ApiError {
     #[error("cannot {action}: {url} requires a token{advice}")]
     Unauthorized { action: String, url: String, advice: String },
     #[error(
-        "cannot {action}: the token's role is too low; changes need a maintainer, and tokens, keys and groups an admin; see `roadstead token create --help`"
+        "cannot {action}: the token's role is too low; changes and the audit log need a maintainer; tokens, keys, groups and the object store need an admin"
     )]
     Forbidden { action: String },
     #[error("cannot {action}: {missing}")]
@@ -85,13 +85,14 @@ impl ApiError {
 
     /// The error for a connection that failed.
     pub(super) fn of_transport(action: String, url: String, error: &reqwest::Error) -> Self {
-        let reason = if error.is_timeout() { "timeout".to_owned() } else { innermost(error) };
+        let cause = if error.is_timeout() { "timeout".to_owned() } else { innermost(error) };
+        let reason = roadstead_https::plain_error(&cause);
         if !error.is_connect() {
             return Self::ConnectionLost { action, url, reason };
         }
-        let advice = if reason.contains("UnknownIssuer") {
+        let advice = if cause.contains("UnknownIssuer") {
             "set --ca or ROADSTEAD_CA to the certificate authority of the server".to_owned()
-        } else if let Some(advice) = roadstead_https::advice(&reason) {
+        } else if let Some(advice) = roadstead_https::advice(&cause) {
             advice.to_owned()
         } else if is_refused(error) {
             format!(

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use reqwest::tls::TlsInfo;
 use reqwest::{StatusCode, redirect};
-use roadstead_api::client::{Client, ResponseError};
+use roadstead_api::client::{Client, PER_PAGE_MAX, Page, ResponseError};
 use roadstead_api::endpoints::{Lines, Request};
 use roadstead_https::{HttpVersion, Proxies, client_builder};
 use roadstead_proto::certificate_expiry::expiry;
@@ -77,8 +77,13 @@ impl Api {
     /// The name of an image without a pull command, and without the host of this server.
     pub fn without_own_host<'a>(&self, image: &'a str) -> &'a str {
         let image = without_command(image);
-        let rest = image.strip_prefix(&host_of(self.address())).and_then(|rest| rest.strip_prefix('/'));
+        let rest = image.strip_prefix(&self.host()).and_then(|rest| rest.strip_prefix('/'));
         rest.unwrap_or(image)
+    }
+
+    /// The server in the name of an image, with its port.
+    pub fn host(&self) -> String {
+        host_of(self.address())
     }
 
     pub fn address(&self) -> &Url {
@@ -122,6 +127,17 @@ impl Api {
         let attempt = Attempt::new(&action, &request);
         let page = self.client.list::<Value>(request.read_as(), most).await;
         page.and_then(|page| Received::decode(page.entries.into())).map_err(|error| self.error(attempt, error))
+    }
+
+    /// Reads one page of a list. The first has the number 1.
+    pub async fn page<T: DeserializeOwned>(
+        &self,
+        number: usize,
+        action: impl Display,
+        request: Request<Vec<T>>,
+    ) -> Result<Page<T>, ApiError> {
+        let attempt = Attempt::new(&action, &request);
+        self.client.page(request.page(number, PER_PAGE_MAX)).await.map_err(|error| self.error(attempt, error))
     }
 
     /// Starts long work. `each` gets the lines that report its progress.

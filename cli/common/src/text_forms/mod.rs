@@ -23,6 +23,7 @@ mod network;
 mod protected_images;
 mod size;
 mod table;
+mod wrap;
 
 pub use duration::DurationText;
 pub use host_port::{HostPort, listen_address};
@@ -30,3 +31,4 @@ pub use network::Network;
 pub use protected_images::ProtectedImages;
 pub use size::{STORE_SIZE_MIN, SizeText};
 pub use table::{UNKNOWN, aligned, shown};
+pub use wrap::{LINE_WIDTH, wrapped, wrapped_help};

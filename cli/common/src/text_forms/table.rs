@@ -2,29 +2,66 @@
 
 use std::fmt::Write as _;
 
+use super::wrap::{LINE_WIDTH, columns, wrapped};
+
 /// Placeholder for an unknown value.
 pub const UNKNOWN: &str = "-";
 
-/// Aligns columns to their widest cell.
-pub fn aligned(head: &[&str], lines: impl Iterator<Item = Vec<String>>) -> String {
+/// Columns are narrowed to the width of a time first, and only then to that of a date. Sizes stay on one line.
+const LEAST_WIDTHS: [usize; 2] = [19, 10];
+const GAP: &str = "  ";
+
+/// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further lines.
+pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let head = head.iter().map(|cell| (*cell).to_owned()).collect();
-    let lines: Vec<Vec<String>> = std::iter::once(head).chain(lines).collect();
-    let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| lines.iter().filter_map(|line| line.get(column)).map(|cell| cell.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
+    let widths = widths(&rows);
     let mut text = String::new();
-    for line in &lines {
-        let mut row = String::new();
-        for (cell, width) in line.iter().zip(&widths) {
-            let _ = write!(row, "{cell:<width$}  ");
+    for row in &rows {
+        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| wrapped(cell, *width)).collect();
+        for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
+            let mut line = String::new();
+            for (cell, width) in cells.iter().zip(&widths) {
+                let _ = write!(line, "{:<width$}{GAP}", cell.get(number).map_or("", String::as_str));
+            }
+            let _ = writeln!(text, "{}", line.trim_end());
         }
-        text.push_str(row.trim_end());
-        text.push('\n');
     }
     text
+}
+
+fn widths(rows: &[Vec<String>]) -> Vec<usize> {
+    let count = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let longest_parts = |separators: &[char]| -> Vec<usize> {
+        let cells = |column: usize| rows.iter().filter_map(move |row| row.get(column));
+        (0..count).map(|at| cells(at).flat_map(|cell| cell.split(separators)).map(columns).max().unwrap_or(0)).collect()
+    };
+    let mut widths = longest_parts(&['\n']);
+    let words = longest_parts(&['\n', ' ']);
+    for least in LEAST_WIDTHS {
+        while widths.iter().sum::<usize>() + GAP.len() * count.saturating_sub(1) > LINE_WIDTH
+            && let Some(widest) =
+                (0..count).filter(|at| widths[*at] > words[*at].max(least)).max_by_key(|at| widths[*at])
+        {
+            widths[widest] -= 1;
+        }
+    }
+    widths
 }
 
 /// Replaces the control characters of foreign text, which could move the terminal's cursor.
 pub fn shown(text: &str) -> String {
     if text.is_empty() { UNKNOWN.to_owned() } else { text.replace(char::is_control, "?") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wide_cell_continues_in_its_column() {
+        let word = "a".repeat(60);
+        let table = aligned(&["ID", "TEXT"], [vec!["1".to_owned(), format!("{word} {word}")]].into_iter());
+        assert_eq!(table, format!("ID  TEXT\n1   {word}\n    {word}\n"));
+    }
 }

@@ -9,7 +9,7 @@ use crate::world::TAG;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pulled_image_with_a_counterpart_is_reported_and_a_rule_is_tried_on_it() {
     let console = Console::new().await;
-    assert!(console.does(&["adoption"]).contains("`roadstead upstream update NAME --hardened true`"));
+    assert!(console.does(&["adoption"]).contains("`roadstead upstream update UPSTREAM --hardened`"));
 
     let hardened = Upstream::start(Config::default()).await.unwrap();
     hardened.push("demo", "1-debian13", &console.world.image);

@@ -31,11 +31,11 @@ async fn all_commands_accept_all_names_of_an_image() {
         let run = |command: &str| console.does(&[&["cache", command], name].concat());
         assert!(run("warm").contains(image.digest()), "{name:?}");
         let search = ["cache", "list", "--search", &name.join(" ")];
-        console.until(|| console.does(&search).contains("local     library/nginx/manifests/1.27")).await;
+        console.until(|| console.does(&search).contains("local     library/nginx:1.27")).await;
         assert!(run("explain").contains(image.digest()), "{name:?}");
         run("delete");
         assert!(run("explain").contains("deleted by token:admin at"), "{name:?}");
-        assert_eq!(console.does(&["cache", "list"]), "Nothing is cached.\n", "{name:?}");
+        assert_eq!(console.does(&["cache", "list", "--layers"]), "Nothing is cached.\n", "{name:?}");
     }
 }
 
@@ -111,7 +111,7 @@ async fn a_second_upstream_of_a_host_is_refused_if_it_would_never_be_asked() {
     let refused = console.fails(1, &add);
     assert!(refused.contains("would never be asked") && refused.contains(advice), "{refused}");
 
-    let added = console.does(&[&add[..], &["--owns", "org/**"]].concat());
+    let added = console.does(&[&add[..], &["--owns", "org/**", "--no-test"]].concat());
     assert!(added.contains("gets the names that begin with ghcr.io/"), "{added}");
     // Two upstreams now have that name.
     let mut words = added.split_once("upstream update ").unwrap().1.split(' ');

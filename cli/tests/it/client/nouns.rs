@@ -80,7 +80,7 @@ async fn an_upstream_with_a_private_authority_is_added() {
     let private = Upstream::start(Config { tls, ..Config::default() }).await.unwrap();
     console.does(&["upstream", "add", "private", &private.url(), "--registry", "1"]);
     let refused = console.fails(1, &["upstream", "test", "private"]);
-    assert!(refused.contains("roadstead upstream update NAME --upstream-ca FILE"), "{refused}");
+    assert!(refused.contains("`--upstream-ca FILE`"), "{refused}");
     let file = console.world.write("ca.pem", &authority.pem());
     console.does(&["upstream", "update", "private", "--upstream-ca", &file]);
     console.does(&["upstream", "test", "private"]);
@@ -101,7 +101,7 @@ async fn passwords_are_read_from_stdin_a_file_or_the_environment() {
     console.world.write("password", "hunter2\n");
     let with_password = |name: &str, option: &[&str]| {
         let url = format!("{url}/{name}");
-        let args = ["upstream", "add", name, &url, "--registry", "1", "--username", "me"];
+        let args = ["upstream", "add", name, &url, "--no-test", "--username", "me"];
         console.command(&[&args[..], option].concat())
     };
     let mut of_variable = with_password("variable", &["--password-env", "HUB_PASSWORD"]);
@@ -123,7 +123,7 @@ async fn passwords_are_read_from_stdin_a_file_or_the_environment() {
 async fn stored_credentials_are_changed_and_removed() {
     let console = Console::new().await;
     let url = format!("{}/private", console.world.upstream.url());
-    let add = ["upstream", "add", "private", &url, "--registry", "1", "--username", "me", "--password-stdin"];
+    let add = ["upstream", "add", "private", &url, "--no-test", "--username", "me", "--password-stdin"];
     assert_eq!(run_with_input(console.command(&add), "hunter2\n").code, Some(0));
     let password = run_with_input(console.command(&["upstream", "update", "private", "--password-stdin"]), "hunter3\n");
     assert!(password.out.contains(" me"), "a new password is for the stored user: {password:?}");
@@ -190,29 +190,36 @@ async fn a_token_is_valid_until_it_is_revoked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pulled_content_is_listed_until_it_is_deleted() {
     let console = Console::new().await;
-    assert_eq!(console.does(&["cache", "list", "local"]), "Nothing is cached.\n");
+    assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n");
     console.world.pull(&console.roadstead, TAG).await;
-    let path = format!("{REPOSITORY}/manifests/{TAG}");
-    let search = ["cache", "list", "local", "--search", &path];
-    console.until(|| console.does(&search).contains(&path)).await;
+    let name = format!("{REPOSITORY}:{TAG}");
+    let search = ["cache", "list", "local", "--search", &name];
+    console.until(|| console.does(&search).contains(&name)).await;
     let entries = console.json(&search);
-    assert_eq!((entries.as_array().unwrap().len(), &entries[0]["relative_path"]), (1, &path.clone().into()));
+    assert_eq!(
+        (entries.as_array().unwrap().len(), &entries[0]["relative_path"]),
+        (1, &format!("{REPOSITORY}/manifests/{TAG}").into())
+    );
     console.does(&["cache", "delete", entries[0]["id"].as_str().unwrap()]);
-    assert_eq!(console.does(&["cache", "list", "local"]), "Nothing is cached.\n", "the layers went with the image");
+    assert_eq!(
+        console.does(&["cache", "list", "local", "--layers"]),
+        "Nothing is cached.\n",
+        "the layers went with the image"
+    );
 
     let full = format!("{}{REPOSITORY}:{TAG}", console.roadstead.prefix);
     for image in [format!("{REPOSITORY}:{TAG}"), REPOSITORY.to_owned(), full] {
         console.world.pull(&console.roadstead, TAG).await;
-        console.until(|| console.does(&search).contains(&path)).await;
+        console.until(|| console.does(&search).contains(&name)).await;
         console.does(&["cache", "delete", &image]);
-        assert_eq!(console.does(&["cache", "list", "local"]), "Nothing is cached.\n");
+        assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n");
         assert!(console.fails(1, &["cache", "delete", &image]).contains("not cached"));
     }
     console.world.pull(&console.roadstead, TAG).await;
-    console.until(|| console.does(&search).contains(&path)).await;
+    console.until(|| console.does(&search).contains(&name)).await;
     let error = console.fails(1, &["cache", "delete", "other/image", REPOSITORY, "another/image"]);
     assert!(error.contains("not cached: other/image, another/image;"), "{error}");
-    assert_eq!(console.does(&["cache", "list", "local"]), "Nothing is cached.\n", "the others are deleted");
+    assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n", "the others are deleted");
     assert!(console.fails(1, &["cache", "delete", "No Image"]).contains("is no image"));
 }
 
@@ -271,7 +278,7 @@ async fn no_token_is_required_next_to_the_data_directory() {
 async fn the_secret_key_is_replaced() {
     let mut console = Console::new().await;
     let url = format!("{}/private", console.world.upstream.url());
-    let args = ["upstream", "add", "private", &url, "--registry", "1", "--username", "me", "--password-stdin"];
+    let args = ["upstream", "add", "private", &url, "--no-test", "--username", "me", "--password-stdin"];
     assert_eq!(run_with_input(console.command(&args), "hunter2\n").code, Some(0));
     let file = console.world.data("secret-key");
     let old = std::fs::read_to_string(&file).unwrap();

@@ -122,6 +122,9 @@ async fn a_team_is_told_which_group_manages_a_shared_upstream() {
         let told = theirs(command);
         assert!(format!("{}{}", told.out, told.err).contains("leaves out `local` of group `default`"), "{told:?}");
     }
+    let manifest = format!("{}/v2/team-b_all/{REPOSITORY}/manifests/{TAG}", console.roadstead.url);
+    assert_eq!(console.world.client.get(manifest).send().await.unwrap().status(), 200);
+    console.until(|| theirs(&["image", "list"]).out.contains(REPOSITORY)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

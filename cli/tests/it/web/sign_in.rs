@@ -241,3 +241,22 @@ async fn a_copy_of_the_cookie_is_refused_after_sign_out() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_link_of_the_command_line_signs_in_once_also_at_another_process() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let mut command = roadstead_testkit::command(&world.path(""), &["ui", "--url", &roadstead.url]);
+    let printed =
+        String::from_utf8(command.env("ROADSTEAD_TOKEN", world.admin_token()).output().unwrap().stdout).unwrap();
+    let link = printed.trim().strip_prefix(&roadstead.url).unwrap();
+    let with_session = Visitor::admin(&world, &roadstead).await;
+    assert_eq!(with_session.open("/ui/sign-in/link").await.status, 404, "a session cannot prolong itself");
+    roadstead.stop();
+
+    let roadstead = world.start();
+    let visitor = stranger(&world, &roadstead);
+    assert!(visitor.open(link).await.html.contains("Sign in as admin"), "a preview does not use the link up");
+    assert_eq!(visitor.send(link, &[]).await.location, "/ui/");
+    assert_eq!(visitor.send(link, &[]).await.headline(), "This link no longer signs in.");
+}

@@ -22,6 +22,8 @@ pub enum Purpose {
     Session,
     /// The cookie of a browser that is on its way to an identity provider and back.
     SignInAttempt,
+    /// The code in a link that signs in to the web interface.
+    SignInLink,
 }
 
 impl Purpose {
@@ -31,6 +33,7 @@ impl Purpose {
             Self::SigningKey => b"roadstead signing key v1",
             Self::Session => b"roadstead session v1",
             Self::SignInAttempt => b"roadstead sign-in attempt v1",
+            Self::SignInLink => b"roadstead sign-in link v1",
         }
     }
 }

@@ -4,7 +4,7 @@
 //! gateway can read it, and a sign-in writes no metadata. Each request checks the token or the claim rule again, so revoking it ends
 //! the session. A sign-out is a row in the metadata that each request looks up.
 
-mod first_start_link;
+mod link;
 mod provider;
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use roadstead_api::v1;
 use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 
-pub use self::first_start_link::SignInLink;
+pub use self::link::SignInLink;
 use crate::api::Api;
 use crate::browser::{Browser, local_target};
 use crate::components::Command;
@@ -41,7 +41,7 @@ const NOT_SIGNED_OUT: &str = "This browser is signed out, but copies of its cook
 /// Routes that need no session.
 pub fn routes(link: Option<SignInLink>, backend: &Backend) -> Router {
     let routes = Router::new().route(PATH, get(show).post(with_token)).route(SIGN_OUT, post(sign_out));
-    routes.merge(provider::routes()).merge(first_start_link::routes(link, backend.clock.now()))
+    routes.merge(provider::routes()).merge(link::routes(link, backend.clock.now()))
 }
 
 #[derive(Template)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress};
-use roadstead_https::Proxy;
+use roadstead_https::{Proxy, plain_error};
 
 use super::private_addresses::Unresolved;
 
@@ -26,8 +26,8 @@ fn causes<'a>(
     std::iter::successors(Some(error), |error| error.source())
 }
 
-const SEE_AUTHORITIES: &str = "its certificate is not signed by a trusted authority: add the authority with `roadstead upstream \
-                               update NAME --upstream-ca FILE`, or for all upstreams with upstream_ca";
+const SEE_AUTHORITIES: &str =
+    "add its certificate authority to the upstream with `--upstream-ca FILE`, or for all upstreams with upstream_ca";
 const SEE_IDENTITY: &str = "it requires a client certificate, or refuses the one that was sent: see client_certificate in an \
                             [[upstream_connection]]";
 const SEE_IDENTITY_PERHAPS: &str = "it closed the connection without an error, which may mean that it requires another client \
@@ -96,8 +96,9 @@ pub(super) fn connection_error(
     over_tls: bool,
     proxy: Option<&Proxy>,
 ) -> ExchangeError {
-    let mut text = chain(error);
-    if let Some(remedy) = remedy(error, &text, over_tls) {
+    let original = chain(error);
+    let mut text = plain_error(&original);
+    if let Some(remedy) = remedy(error, &original, over_tls) {
         text = format!("{text} ({remedy})");
     }
     if let Some(proxy) = proxy.and_then(|proxy| proxy.target.uri().authority()) {

@@ -7,6 +7,7 @@
 //! client.call(v1::UPDATE_UPSTREAM.id(7).fields(&changes))
 //! ```
 
+pub mod ui;
 pub mod v1;
 pub mod v4;
 

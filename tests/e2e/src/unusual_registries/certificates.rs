@@ -9,7 +9,7 @@ const PSS: &str = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest";
 const NO_AUTHORITY: &str = "basicConstraints=CA:FALSE";
 const FOR_CLIENTS: &str = "extendedKeyUsage=clientAuth";
 const CRITICAL: &str = "1.2.3.4=critical,DER:0500";
-const UNKNOWN: &str = "UnknownIssuer";
+const UNKNOWN: &str = "no trusted authority";
 const WRONG_NAME: &str = "not valid for name";
 const WRONG_SIGNATURE: &str = "a signature is wrong, or by an RSA key outside";
 const UNSUPPORTED: &str = "algorithm that is not supported";

@@ -115,7 +115,7 @@ fn a_login_keeps_its_authority() {
     sandbox.run("ln -s roadstead bin/docker-credential-roadstead");
     sandbox.set("ROADSTEAD_URL", format!("https://{GATEWAY}"));
     let login = |ca: &Certificate| format!("roadstead login --ca {} <{ADMIN_TOKEN_FILE}", ca.file());
-    assert!(sandbox.fails(&login(&unusual())).contains("UnknownIssuer"));
+    assert!(sandbox.fails(&login(&unusual())).contains("no trusted authority"));
     sandbox.run(&login(&own));
     sandbox.run("roadstead upstream list");
 }

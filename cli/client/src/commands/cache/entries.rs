@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use roadstead_api::entry_id::{entry_id, entry_of_id};
-use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, v1, v4};
+use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullRegistry, FullUpstream, v1, v4};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::UNKNOWN;
@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::error::ClientError;
 use crate::find::{self, ImageNames, Named as _};
 use crate::names::Names;
-use crate::output::{Column, CommandOutput, cell, rows, size, time, time_or};
+use crate::output::{Column, CommandOutput, cell, rows, short_image, size, time_or};
 use crate::shared_upstreams;
 
 // Not a doc comment: clap would print it instead of the description of the command.
@@ -24,14 +24,20 @@ use crate::shared_upstreams;
 pub struct ListFlags {
     /// Only those of this upstream, by number or name
     upstream: Option<String>,
+    /// Only those of the upstreams of this registry, by number or name
+    #[arg(long, value_name = "REGISTRY")]
+    registry: Option<String>,
+    /// Also list layers and configurations
+    #[arg(long)]
+    layers: bool,
     /// Only entries of this image, or with this text in their path
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
     /// List the reserved tags: they are no longer cached, and are not pulled from lower upstreams until they are deleted
     #[arg(long)]
     reserved: bool,
-    /// Maximum number of entries
-    #[arg(long, value_name = "NUMBER", default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Most entries to list
+    #[arg(long, value_name = "NUMBER", default_value = "20", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
 }
 
@@ -41,9 +47,13 @@ struct ListedEntry {
     entry: CacheEntry,
 }
 
-const COLUMNS: [Column<ListedEntry>; 7] = [
+const COLUMNS: [Column<ListedEntry>; 6] = [
     ("UPSTREAM", |listed| cell(&listed.upstream)),
-    ("PATH", |listed| cell(&listed.entry.relative_path)),
+    ("NAME", |listed| {
+        let (repository, _, reference) = parts(&listed.entry);
+        short_image(repository, reference)
+    }),
+    ("KIND", |listed| cell(parts(&listed.entry).1.trim_end_matches('s'))),
     ("SIZE", |listed| match listed.entry.size {
         // A tag outlasts the eviction of its manifest.
         0 if listed.entry.relative_path.contains("/manifests/") => "not stored".to_owned(),
@@ -51,12 +61,22 @@ const COLUMNS: [Column<ListedEntry>; 7] = [
     }),
     ("DOWNLOADS", |listed| cell(listed.entry.downloads_count)),
     ("PULLED", |listed| time_or(listed.entry.downloaded_at.as_ref(), UNKNOWN)),
-    ("CHECKED", |listed| time(&listed.entry.upstream_checked_at)),
-    ("ENTRY", |listed| cell(&listed.entry.id)),
 ];
 
+/// The repository, `manifests` or `blobs`, and the tag or digest.
+fn parts(entry: &CacheEntry) -> (&str, &str, &str) {
+    let (rest, reference) = entry.relative_path.rsplit_once('/').unwrap_or_default();
+    let (repository, kind) = rest.rsplit_once('/').unwrap_or_default();
+    (repository, kind, reference)
+}
+
+async fn registry_id(api: &Api, name: Option<String>) -> Result<Option<u64>, ClientError> {
+    let Some(name) = name else { return Ok(None) };
+    Ok(Some(find::find::<FullRegistry>(api, &name).await?.id()))
+}
+
 pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, ClientError> {
-    let ListFlags { upstream, search, reserved, limit } = flags;
+    let ListFlags { upstream, registry, layers, search, reserved, limit } = flags;
     let mut upstreams = match &upstream {
         Some(name) => {
             let id = shared_upstreams::own_upstream(api, name).await?.id;
@@ -69,21 +89,30 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
         search.as_deref().and_then(|search| image_names.parse(search)).filter(|image| image.registry.is_some());
     let below_prefix = prefixed.clone().map(|image| ImageReference { registry: None, ..image }.to_string());
     let search = below_prefix.as_deref().or(search.as_deref()).map(|search| api.without_own_host(search));
-    if let Some(registry) = prefixed.and_then(|image| image.registry) {
-        upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry.0));
+    if let Some(registry) = registry_id(api, registry).await?.or_else(|| Some(prefixed?.registry?.0)) {
+        upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry));
     }
     let search = search.map(path_part);
+    let layers = layers || search.as_ref().is_some_and(|search| search.contains(':') || search.contains("/blobs/"));
     let names = Names::of_groups(api).await?.with_upstreams(api).await?;
     let find = async |reserved: bool, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
-        let query = CacheEntryQuery { search: search.clone(), reserved: reserved.then_some(true) };
+        let search = search.clone().or_else(|| (!layers).then(|| "/manifests/".to_owned()));
+        let query = CacheEntryQuery { search, reserved: reserved.then_some(true) };
         let mut all = Vec::new();
         for one in &upstreams {
             let action = format!("list the cache entries of `{}`", names.upstream(one.id()));
-            let entries = match api.list_first(most, action, v4::LIST_CACHE_ENTRIES.id(one.id()).fields(&query)).await {
-                // Only its owner sees what is cached of a shared upstream.
-                Err(error) if error.is_not_found() && upstream.is_none() => continue,
-                entries => entries?.into_value(),
-            };
+            let mut entries = Vec::new();
+            for number in 1.. {
+                let page = match api.page(number, &action, v4::LIST_CACHE_ENTRIES.id(one.id()).fields(&query)).await {
+                    // Only its owner sees what is cached of a shared upstream.
+                    Err(error) if error.is_not_found() && upstream.is_none() => break,
+                    page => page?,
+                };
+                entries.extend(page.entries.iter().filter(|entry| layers || parts(entry).1 != "blobs").cloned());
+                if entries.len() >= most || page.next().is_none() {
+                    break;
+                }
+            }
             all.extend(entries.into_iter().map(|entry| ListedEntry { upstream: names.upstream(one.id()), entry }));
             all.sort_by(|one, other| other.entry.created_at.as_str().cmp(one.entry.created_at.as_str()));
             all.truncate(most);
@@ -128,14 +157,20 @@ fn path_part(search: &str) -> String {
     }
 }
 
-pub(crate) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+pub(crate) async fn delete(
+    api: &Api,
+    images: &[String],
+    registry: Option<String>,
+    say: impl Fn(CommandOutput),
+) -> Result<(), ClientError> {
+    let registry = registry_id(api, registry).await?;
     let image_names = ImageNames::load(api).await?;
     let mut deleted = Vec::new();
     let mut missing = Vec::new();
     let mut ended = Ok(());
     for image in images.iter().map(|image| api.without_own_host(image)) {
         let before = deleted.len();
-        ended = delete_image(api, &image_names, image, &mut deleted).await;
+        ended = delete_image(api, &image_names, registry, image, &mut deleted).await;
         if ended.is_err() {
             break;
         }
@@ -165,11 +200,12 @@ pub(crate) async fn delete(api: &Api, images: &[String], say: impl Fn(CommandOut
     if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
 }
 
-/// Deletes an entry, or the image that a pull of the name gets from each registry, or from that of its prefix. Adds the IDs of the
+/// Deletes an entry, or the image that a pull of the name gets from each registry, or from the selected one or that of its prefix. Adds the IDs of the
 /// deleted entries to `deleted`, without those that went with them.
 async fn delete_image(
     api: &Api,
     names: &ImageNames<'_>,
+    selected: Option<u64>,
     name: &str,
     deleted: &mut Vec<String>,
 ) -> Result<(), ClientError> {
@@ -180,7 +216,8 @@ async fn delete_image(
     let image = names.parse(name).ok_or_else(|| ClientError::NoImage(name.to_owned()))?;
     // All are found first: registries share upstreams, and a deletion can change what the name means.
     let mut places = BTreeSet::new();
-    for registry in names.registries.iter().filter(|registry| image.registry.is_none_or(|id| id.0 == registry.id())) {
+    let named = [selected, image.registry.map(|id| id.0)];
+    for registry in names.registries.iter().filter(|registry| named.iter().flatten().all(|id| *id == registry.id())) {
         let query = ExplanationQuery { registry_id: registry.id(), image: image.to_string(), team: None };
         let explained = match api.call(&action, v1::EXPLAIN.fields(&query)).await {
             // No upstream of this registry serves the host.

@@ -240,7 +240,7 @@ mod tests {
             &[
                 "library/alpine:3.20\n\nregistry    ",
                 "digest      sha256:ab\n",
-                "manifest    application/vnd.oci.image.index.v1+json, 1.5 KiB\n",
+                "manifest    application/vnd.oci.image.index.v1+json, 1.54 kB\n",
                 "freshness   fresh until 2030-01-03 03:04:05: served without asking an upstream (checked 2030-01-02 03:04:05)\n",
                 "comes from  hub (https://registry-1.docker.io)\n",
                 "bytes       stored here: the manifest, all 3 blobs of linux/amd64, 1 of 3 blobs of linux/arm64\n",

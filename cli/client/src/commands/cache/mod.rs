@@ -21,14 +21,8 @@ use crate::shared_upstreams;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the cache entries, newest first
+    /// List the cached tags and manifests, newest first; `image list` sums them up by image
     List(entries::ListFlags),
-    /// Delete images from the cache, with the layers that no other image has
-    Delete {
-        /// Images as for `docker pull`, such as alpine:3.20, or alpine for all tags; or IDs of entries, as `cache list` shows them
-        #[arg(required = true, value_name = "IMAGE|ENTRY")]
-        images: Vec<String>,
-    },
     /// Show the space that stored images take, the largest first
     Du {
         /// What the space is summed by: image, upstream, registry or group
@@ -57,8 +51,13 @@ pub enum Command {
     Scrub,
     /// Take over an object store that belongs to another cluster, and let its images and backups be deleted
     TakeOver,
-    #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
-    Warm(warm::Flags),
+    #[command(flatten)]
+    Image(ImageCommand),
+}
+
+// The subcommands that `cache` and `image` both have.
+#[derive(Debug, clap::Subcommand)]
+pub enum ImageCommand {
     /// Explain where an image would come from, whether it is fresh, and who may pull it
     Explain {
         /// The image as for `docker pull`, such as alpine:3.20, or the whole pull command
@@ -71,11 +70,22 @@ pub enum Command {
         #[arg(long, value_name = "TEAM")]
         team: Option<String>,
     },
+    #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
+    Warm(warm::Flags),
+    /// Delete images from the cache, with the layers that no other image has
+    Delete {
+        /// Images as for `docker pull`, such as alpine:3.20, or alpine for all tags; or IDs of entries, as `cache list --output json` shows them
+        #[arg(required = true, value_name = "IMAGE|ENTRY")]
+        images: Vec<String>,
+        /// Only at the upstreams of this registry, by number or name [default: that of a full name, else all]
+        #[arg(long, value_name = "REGISTRY")]
+        registry: Option<String>,
+    },
 }
 
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
     say(match command {
-        Command::Warm(flags) => return warm::run(api, flags, say).await,
+        Command::Image(ImageCommand::Warm(flags)) => return warm::run(api, flags, say).await,
         Command::Unused { days, group } => maintenance::unused(api, days, group.as_deref()).await?,
         Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
@@ -86,14 +96,16 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             CommandOutput::new(text.to_owned(), serde_json::json!({}))
         }
         Command::List(flags) => entries::list(api, flags).await?,
-        Command::Delete { images } => return entries::delete(api, without_pull_command(&images), say).await,
+        Command::Image(ImageCommand::Delete { images, registry }) => {
+            return entries::delete(api, without_pull_command(&images), registry, say).await;
+        }
         Command::Du { by, group } => {
             let query = StorageQuery { group_id: group.as_deref().map(GroupName::from), group_by: Some(by) };
             let storage = api.call("show the space in use", v1::SHOW_STORAGE.fields(&query)).await?;
             let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
             CommandOutput::new(space(&storage, &names), storage.into_json()).and(&shared_upstreams::note(api).await?)
         }
-        Command::Explain { image, registry, team } => {
+        Command::Image(ImageCommand::Explain { image, registry, team }) => {
             let (registry, names) = ImageNames::load(api).await?.in_registry(registry, &[image.join(" ")]).await?;
             let image = &names[0];
             let query = ExplanationQuery { registry_id: registry.id(), image: image.to_owned(), team };

@@ -138,12 +138,14 @@ async fn download(api: &Api, registry: u64, fields: &WarmUpFields) -> Result<Vec
     Ok(results)
 }
 
-const COLUMNS: [Column<WarmedImage>; 5] = [
+const COLUMNS: [Column<WarmedImage>; 3] = [
     ("IMAGE", |image| cell(&image.image)),
-    ("REPOSITORY", |image| optional(image.repository.as_ref())),
-    ("UPSTREAM", |image| optional(image.upstream.as_ref())),
     ("SIZE", |image| size(image.bytes)),
-    ("RESULT", |image| image.error.as_ref().map_or_else(|| optional(image.digest.as_ref()), cell)),
+    ("RESULT", |image| {
+        let [digest, repository, upstream] =
+            [&image.digest, &image.repository, &image.upstream].map(|text| optional(text.as_ref()));
+        image.error.as_ref().map_or_else(|| format!("{repository} of upstream {upstream}\n{digest}"), cell)
+    }),
 ];
 
 #[cfg(test)]

@@ -260,7 +260,8 @@ async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names
     let ordered = upstreams.filter_map(|upstream @ FullUpstream { common, owns, host_only, .. }| {
         let has_credentials = upstream.account().is_some();
         let owns_names = *host_only || !owns.is_empty();
-        Some(OrderedUpstream { name: &common.name, url: common.url.parse().ok()?, has_credentials, owns_names })
+        let url = common.url.parse().ok()?;
+        Some(OrderedUpstream { name: &common.name, url, has_credentials, owns_names, is_hardened: upstream.hardened })
     });
     let check = |warning| Check::new("order", None, format!("warning: {warning}"));
     failing.chain(dependency_confusion::warnings(ordered).into_iter().map(check)).collect()

@@ -1,7 +1,8 @@
 //! `roadstead upstream add`: knows the common registries, and uses an upstream that the group already has.
 
 use roadstead_api::{
-    DUPLICATE_UPSTREAM, FullRegistry, FullUpstream, HostConflict, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
+    ConnectionTest, DUPLICATE_UPSTREAM, FullUpstream, HostConflict, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
+    v4,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::AuthMethod;
@@ -19,7 +20,8 @@ pub(super) fn long_about() -> String {
         format!("\n  {:<12}{}", format!("{}{url}", known.name), known.label)
     };
     format!(
-        "Create an upstream, as the last one of a registry, or use the one that the group has\n\nA host, such as public.ecr.aws, \
+        "Create an upstream, as the last one of a registry, or use the one that the group has\n\nA password is tested, and the \
+         upstream is only kept if the test succeeds.\n\nA host, such as public.ecr.aws, \
          needs no URL. These names come with the settings that they need:\n{}",
         KNOWN_REGISTRIES.iter().map(line).collect::<String>()
     )
@@ -53,13 +55,14 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, PlanErr
     Ok(fields)
 }
 
-/// Returns the upstream, and a note if it is not a new one or does not get the names with its host.
+/// Returns the upstream, and the notes to print below it.
 pub(super) async fn run(
     api: &Api,
-    registry: &str,
+    registry: Option<&str>,
     fields: &UpstreamSpec,
+    no_test: bool,
 ) -> Result<(Received<FullUpstream>, String), ClientError> {
-    let registry: Received<FullRegistry> = find(api, registry).await?;
+    let registry = crate::find::registry(api, registry).await?;
     let group = registry.common.group_id;
     let all = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
     let conflict = fields.host_conflict(&registry, &all);
@@ -86,7 +89,11 @@ pub(super) async fn run(
             Err(error) if error.to_string().contains(DUPLICATE_UPSTREAM) => {
                 fields.duplicate_in(&all, group).ok_or(error)?
             }
-            created => return Ok((created?, note().await?)),
+            created => {
+                let created = created?;
+                let tested = test_password(api, &created, no_test).await?;
+                return Ok((created, note().await? + &tested));
+            }
         }
     };
     let (id, name) = (existing.id().to_string(), cell(existing.name()));
@@ -95,7 +102,7 @@ pub(super) async fn run(
         return Err(ClientError::DuplicateUpstream(name, differences.join(", ")));
     }
     if registry.registry_upstreams.iter().all(|link| link.upstream_id != existing.id()) {
-        lookup_order::add(api, &id, &registry.id().to_string(), false).await?;
+        lookup_order::add(api, &id, Some(&registry.id().to_string()), false).await?;
     }
     let note = note().await?;
     Ok((
@@ -104,6 +111,26 @@ pub(super) async fn run(
             "\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n{note}"
         ),
     ))
+}
+
+/// Tests a new upstream that has a password, and deletes it if that fails. A test before the creation could not use its
+/// certificate authority.
+async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Result<String, ClientError> {
+    let id = upstream.id();
+    if no_test || upstream.common.username.is_none() || upstream.auth != AuthMethod::Password.into() {
+        let name = identify::<FullUpstream>(api, &id.to_string()).await?.name;
+        return Ok(format!("\nNext: roadstead upstream test {}\n", shell_word(name)));
+    }
+    let test = api.call("test the upstream, which was added", v4::TEST_UPSTREAM.id(id).unfiltered()).await?;
+    let Some(reason) = failure(&test) else { return Ok("\nThe connection test succeeded.\n".to_owned()) };
+    api.call("delete the new upstream, whose test failed", v4::DELETE_UPSTREAM.id(id)).await?;
+    Err(ClientError::NotAdded(reason))
+}
+
+/// Why a connection test failed.
+pub(super) fn failure(test: &ConnectionTest) -> Option<String> {
+    let reason = cell(test.result.as_deref()?.trim_start_matches("Error: ").trim_start_matches("Connection failed: "));
+    Some(if reason.starts_with("401 ") { format!("the upstream refuses the sign-in ({reason})") } else { reason })
 }
 
 async fn advice(api: &Api, HostConflict { host, upstream, .. }: &HostConflict<'_>) -> Result<String, ClientError> {

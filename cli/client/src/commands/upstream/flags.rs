@@ -45,7 +45,10 @@ fn flag(field: &'static Field) -> Arg {
         _ if field.name == "counterparts" => {
             (flag.value_name("FILE"), " The file has one in each line; '' removes all.")
         }
-        FieldKind::Bool => (flag.value_name("BOOL").value_parser(BoolValueParser::new().map(Value::from)), ""),
+        FieldKind::Bool => {
+            let switch = flag.value_name("BOOL").num_args(0..=1).default_missing_value("true");
+            (switch.value_parser(BoolValueParser::new().map(Value::from)), "")
+        }
         FieldKind::Number => (flag.value_name("NUMBER").value_parser(value_parser!(i64).map(Value::from)), ""),
         FieldKind::Seconds => (flag.value_name("DURATION").value_parser(whole_seconds), " Such as 90m, 24h or 7d."),
         FieldKind::OneOf(names) => {

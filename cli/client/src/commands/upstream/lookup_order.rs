@@ -17,11 +17,11 @@ use crate::upstream_failure;
 pub(super) async fn add(
     api: &Api,
     upstream: &str,
-    registry: &str,
+    registry: Option<&str>,
     open_shared_upstreams: bool,
 ) -> Result<CommandOutput, ClientError> {
     let upstream = identify::<FullUpstream>(api, upstream).await?;
-    let registry = identify::<FullRegistry>(api, registry).await?;
+    let registry = selected(api, registry).await?;
     let action = format!("add upstream {upstream} to registry {registry}");
     let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };
     let fields = SharedLinkFields { common, open_shared_upstreams: open_shared_upstreams.then_some(true) };
@@ -46,9 +46,9 @@ pub(super) async fn add(
 }
 
 /// Removes an upstream from a registry.
-pub(super) async fn remove(api: &Api, upstream: &str, registry: &str) -> Result<CommandOutput, ClientError> {
+pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>) -> Result<CommandOutput, ClientError> {
     let upstream = identify::<FullUpstream>(api, upstream).await?;
-    let registry = identify::<FullRegistry>(api, registry).await?;
+    let registry = selected(api, registry).await?;
     let id = link(api, &upstream, &registry).await?;
     let action = format!("remove upstream {upstream} from registry {registry}");
     api.call(action, v4::DELETE_LINK.id(id)).await?;
@@ -61,14 +61,18 @@ pub(super) async fn move_to(
     api: &Api,
     upstream: &str,
     position: i64,
-    registry: &str,
+    registry: Option<&str>,
 ) -> Result<CommandOutput, ClientError> {
     let upstream = identify::<FullUpstream>(api, upstream).await?;
-    let registry = identify::<FullRegistry>(api, registry).await?;
+    let registry = selected(api, registry).await?;
     let id = link(api, &upstream, &registry).await?;
     let action = format!("move upstream {upstream} in registry {registry}");
     let fields = LinkPosition { position };
     Ok(positioned(&upstream, &registry, api.call(action, v4::MOVE_LINK.id(id).fields(&fields)).await?))
+}
+
+async fn selected(api: &Api, registry: Option<&str>) -> Result<Identified, ClientError> {
+    identify::<FullRegistry>(api, &crate::find::registry(api, registry).await?.id().to_string()).await
 }
 
 fn positioned(upstream: &Identified, registry: &Identified, link: Received<Link>) -> CommandOutput {

@@ -1,14 +1,13 @@
 //! `roadstead upstream`.
 
 mod add;
+mod columns;
 mod flags;
 mod lookup_order;
 mod rules;
 
 use std::ffi::OsString;
-use std::fmt::Display;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use roadstead_api::{
     ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, Rule, RuleList,
@@ -17,16 +16,17 @@ use roadstead_api::{
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
+use self::columns::{COLUMNS, LIST_COLUMNS};
 use self::flags::{PasswordArguments, Settings, connection};
 pub(super) use self::lookup_order::in_lookup_order;
 use crate::error::{ClientError, PlanError};
 use crate::find::{Named as _, find, identify, number};
-use crate::names::{NamedColumn, Names};
-use crate::output::{CommandOutput, cell, optional, yes_or_no};
+use crate::names::Names;
+use crate::output::{CommandOutput, cell};
 use crate::shared_upstreams::own_upstream;
 use crate::upstream_failure;
 use roadstead_cli_common::api::{Api, Received};
-use roadstead_cli_common::text_forms::{DurationText, UNKNOWN, aligned};
+use roadstead_cli_common::text_forms::aligned;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -40,7 +40,7 @@ pub enum Command {
         registry: Option<String>,
     },
     /// Create an upstream, as the last one of a registry
-    #[command(long_about = add::long_about())]
+    #[command(alias = "create", long_about = add::long_about())]
     Add {
         /// Its name, its host, or a common registry such as docker-hub, dhi, ghcr or ecr
         name: String,
@@ -48,12 +48,15 @@ pub enum Command {
         // Not `url`: in every command that option is the address of the server.
         #[arg(value_name = "URL")]
         upstream_url: Option<String>,
-        /// The registry, by number or name
+        /// The registry, by number or name [default: number 1, or the only one that the token sees]
         #[arg(long, value_name = "REGISTRY")]
-        registry: String,
+        registry: Option<String>,
         /// A rule that allows or denies images, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
         #[arg(long = "rule", value_name = "RULE")]
         rules: Vec<String>,
+        /// Add it without testing its password
+        #[arg(long)]
+        no_test: bool,
         #[command(flatten)]
         sign_in: PasswordArguments,
         #[command(flatten)]
@@ -103,9 +106,9 @@ pub enum Command {
     Link {
         /// Its number or name
         upstream: String,
-        /// The registry, by number or name
+        /// The registry, by number or name [default: number 1, or the only one that the token sees]
         #[arg(long, value_name = "REGISTRY")]
-        registry: String,
+        registry: Option<String>,
         /// Share it although the registry allows anonymous pulls: clients without a token can then pull its images
         #[arg(long)]
         open_shared_upstreams: bool,
@@ -114,9 +117,9 @@ pub enum Command {
     Unlink {
         /// Its number or name
         upstream: String,
-        /// The registry, by number or name
+        /// The registry, by number or name [default: number 1, or the only one that the token sees]
         #[arg(long, value_name = "REGISTRY")]
-        registry: String,
+        registry: Option<String>,
     },
     /// Change the position of an upstream in the lookup order of a registry
     Move {
@@ -125,9 +128,9 @@ pub enum Command {
         /// Its new position; 1 is asked first
         #[arg(value_parser = clap::value_parser!(i64).range(1..))]
         position: i64,
-        /// The registry, by number or name
+        /// The registry, by number or name [default: number 1, or the only one that the token sees]
         #[arg(long, value_name = "REGISTRY")]
-        registry: String,
+        registry: Option<String>,
     },
     /// Show or replace the rules that allow or deny images of an upstream
     #[command(long_about = rules::LONG_ABOUT)]
@@ -157,7 +160,7 @@ pub struct RulesFlags {
 #[derive(Debug)]
 pub(crate) enum Task {
     Plain(Command),
-    Add { registry: String, fields: UpstreamSpec },
+    Add { registry: Option<String>, fields: UpstreamSpec, no_test: bool },
     Update { upstream: String, fields: UpstreamSpec },
     Test { upstream: String, fields: ConnectionFields },
     Rules { upstream: String, rules: Option<Vec<Rule>> },
@@ -166,11 +169,11 @@ pub(crate) enum Task {
 /// Reads passwords and rules.
 pub fn plan(command: Command, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Task, PlanError> {
     Ok(match command {
-        Command::Add { name, upstream_url, registry, rules, sign_in, settings } => {
+        Command::Add { name, upstream_url, registry, rules, no_test, sign_in, settings } => {
             let connection = connection(upstream_url, sign_in, false, variable)?;
             let rules = rules.iter().map(|text| rules::parse(text)).collect::<Result<_, _>>()?;
             let fields = UpstreamSpec { rules: Some(rules), ..settings.fields(Some(name), connection)? };
-            Task::Add { registry, fields: add::complete(fields)? }
+            Task::Add { registry, fields: add::complete(fields)?, no_test }
         }
         Command::Update { upstream, name, upstream_url, sign_in, settings } => {
             let fields = settings.fields(name, connection(upstream_url, sign_in, true, variable)?)?;
@@ -201,10 +204,9 @@ pub fn plan(command: Command, variable: &impl Fn(&str) -> Option<OsString>) -> R
 pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
     let output = match task {
         Task::Plain(command) => plain(api, command).await?,
-        Task::Add { registry, fields } => {
-            let (created, note) = add::run(api, &registry, &fields).await?;
-            let name = identify::<FullUpstream>(api, &created.id().to_string()).await?.name;
-            shown(api, created).await?.and(&format!("{note}\nNext: roadstead upstream test {}\n", shell_word(&name)))
+        Task::Add { registry, fields, no_test } => {
+            let (created, note) = add::run(api, registry.as_deref(), &fields, no_test).await?;
+            shown(api, created).await?.and(&note)
         }
         Task::Update { upstream, mut fields } => {
             let upstream = own_upstream(api, &upstream).await?;
@@ -229,7 +231,7 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
             let test = api
                 .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
                 .await?;
-            let error = (!test.success).then(|| optional(test.result.as_ref()));
+            let error = add::failure(&test);
             let text =
                 if test.success { format!("The connection to upstream {upstream} works.\n") } else { String::new() };
             say(CommandOutput::new(text, test.into_json()));
@@ -267,7 +269,7 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
             let names = Names::of_groups(api).await?.with_registries(api).await?;
             let failures = failures(api, &all).await?;
             CommandOutput::list(
-                &names.columns(&COLUMNS),
+                &names.columns(&LIST_COLUMNS),
                 all,
                 "No upstreams; create one with `roadstead upstream add`.",
             )
@@ -296,11 +298,11 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
             CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }
         Command::Link { upstream, registry, open_shared_upstreams } => {
-            lookup_order::add(api, &upstream, &registry, open_shared_upstreams).await?
+            lookup_order::add(api, &upstream, registry.as_deref(), open_shared_upstreams).await?
         }
-        Command::Unlink { upstream, registry } => lookup_order::remove(api, &upstream, &registry).await?,
+        Command::Unlink { upstream, registry } => lookup_order::remove(api, &upstream, registry.as_deref()).await?,
         Command::Move { upstream, position, registry } => {
-            lookup_order::move_to(api, &upstream, position, &registry).await?
+            lookup_order::move_to(api, &upstream, position, registry.as_deref()).await?
         }
         Command::Add { .. } | Command::Update { .. } | Command::Test { .. } | Command::Rules { .. } => {
             unreachable!("these are tasks of their own")
@@ -314,7 +316,7 @@ async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result<CommandOut
     Ok(CommandOutput::one(&names.columns(&COLUMNS), upstream).and(&failures))
 }
 
-async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<String, ClientError> {
+pub(super) async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<String, ClientError> {
     if upstreams.iter().all(|upstream| upstream.failure.is_none()) {
         return Ok(String::new());
     }
@@ -322,34 +324,4 @@ async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<String, Clien
     Ok(upstream_failure::paragraph(
         upstreams.iter().filter_map(|one| Some((names.upstream(one.id()), one.failure.as_ref()?))),
     ))
-}
-
-const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
-    ("ID", |upstream, _| cell(upstream.common.id)),
-    ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
-    ("NAME", |upstream, _| cell(&upstream.common.name)),
-    ("FAILS", |upstream, _| yes_or_no(upstream.failure.is_some())),
-    ("URL", |upstream, _| cell(&upstream.common.url)),
-    ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
-    ("USER", |upstream, _| flags::account(upstream)),
-    ("REGISTRIES", |upstream, names| {
-        let name = |id| names.known_registry(id).unwrap_or_else(|| "(of another group)".to_owned());
-        joined(upstream.registry_upstreams.iter().map(|one| name(one.registry_id)))
-    }),
-    ("FRESH", |upstream, _| match upstream.cache_validity_seconds {
-        0 => "forever".to_owned(),
-        seconds => DurationText(Duration::from_secs(seconds)).to_string(),
-    }),
-    ("ON ERROR", |upstream, _| cell(upstream.on_error)),
-    ("ON 404", |upstream, _| cell(upstream.on_not_found)),
-    ("HARDENED", |upstream, _| yes_or_no(upstream.hardened)),
-    ("OWNS", |upstream, _| {
-        joined(upstream.owns.iter().map(String::as_str).chain(upstream.host_only.then_some("(by host)")))
-    }),
-    ("RULES", |upstream, _| upstream.rules.len().to_string()),
-];
-
-fn joined(items: impl IntoIterator<Item = impl Display>) -> String {
-    let items: Vec<String> = items.into_iter().map(cell).collect();
-    if items.is_empty() { UNKNOWN.to_owned() } else { items.join(",") }
 }

@@ -27,7 +27,7 @@ pub enum Command {
         /// What the savings are listed by
         #[arg(long, value_name = "OBJECT", default_value = "upstream", value_parser = named(TrafficGrouping::ALL, TrafficGrouping::name))]
         by: TrafficGrouping,
-        /// What downloading 1 GB from an upstream costs, in any currency
+        /// What downloading 1 GB from an upstream costs, in dollars
         #[arg(long, value_name = "PRICE", default_value_t = DEFAULT_PRICE_PER_GB)]
         price_per_gb: f64,
         #[command(flatten)]
@@ -83,7 +83,7 @@ impl FilterFlags {
         Self { from: self.from.or_else(|| Some(before(end, DAY))), ..self }
     }
 
-    async fn resolve(self, api: &Api) -> Result<TrafficFilter, ClientError> {
+    pub(super) async fn resolve(self, api: &Api) -> Result<TrafficFilter, ClientError> {
         let group_id = self.group.as_deref().map(GroupName::from);
         let mut filter = TrafficFilter { from: self.from, to: self.to, group_id, ..TrafficFilter::default() };
         if let Some(registry) = &self.registry {

@@ -23,8 +23,9 @@ pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> 
         let waiting = saved_seconds.filter(|seconds| *seconds > 0.0);
         let waiting = waiting.map(|seconds| format!(" and {} of waiting", duration(seconds))).unwrap_or_default();
         format!(
-            "The cache saved {} of downloads ({saved_money:.2} at {} per GB){waiting}: it served {served} and downloaded {downloaded}",
+            "The cache saved {} of downloads ({} at ${} per GB){waiting}: it served {served} and downloaded {downloaded}",
             signed_size(saved_bytes),
+            money(saved_money),
             savings.price_per_gb
         )
     };
@@ -38,7 +39,7 @@ pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> 
             size(saved.served_bytes),
             size(saved.downloaded_bytes),
             signed_size(saved.saved_bytes),
-            format!("{:.2}", saved.saved_money),
+            money(saved.saved_money),
             saved.saved_seconds.map_or_else(|| UNKNOWN.to_owned(), duration),
         ]
     });
@@ -168,6 +169,15 @@ fn signed_size(bytes: i64) -> String {
     format!("{}{}", if bytes < 0 { "-" } else { "" }, size(bytes.unsigned_abs()))
 }
 
+fn money(dollars: f64) -> String {
+    match dollars {
+        ..=-0.005 => format!("-${:.2}", -dollars),
+        ..=0.0 => "$0".to_owned(),
+        ..0.01 => "< $0.01".to_owned(),
+        _ => format!("${dollars:.2}"),
+    }
+}
+
 fn duration(seconds: f64) -> String {
     match seconds.abs() {
         ..60.0 => format!("{seconds:.1} s"),
@@ -202,7 +212,7 @@ mod tests {
         };
         assert_eq!(
             text(saved),
-            "The cache saved 2.0 GiB of downloads (0.11 at 0.05 per GB): it served 3.0 GiB and downloaded 1.0 GiB"
+            "The cache saved 2.15 GB of downloads ($0.11 at $0.05 per GB): it served 3.22 GB and downloaded 1.07 GB"
         );
         assert!(text(Saved { saved_seconds: Some(90.0), ..saved }).contains("per GB) and 1.5 min of waiting: "));
         assert!(text(Saved { saved_bytes: -1, ..saved }).starts_with("The cache has saved nothing yet"));

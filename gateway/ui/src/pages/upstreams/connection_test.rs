@@ -157,12 +157,12 @@ fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 4] {
     ]
 }
 
-/// The API reports an answer of the upstream as `401 - Unauthorized`, and a refused certificate in the words of rustls.
+/// The API reports an answer of the upstream as `401 - Unauthorized`.
 fn steps_before(error: &str) -> usize {
     match error.split_once(" - ").and_then(|(status, _)| status.parse::<u16>().ok()) {
         Some(401 | 403) => SIGN_IN,
         Some(_) => REGISTRY,
-        None if error.contains("invalid peer certificate") => CERTIFICATE,
+        None if error.contains("certificate is not accepted") => CERTIFICATE,
         None if error.contains(TOKEN_HOST) || error.contains(NOT_RENEWED) => SIGN_IN,
         None => CONNECT,
     }
@@ -176,7 +176,7 @@ mod tests {
     fn an_error_belongs_to_the_step_that_causes_it() {
         for (error, step) in [
             ("Connection timeout", CONNECT),
-            ("Connection failed: client error (Connect): invalid peer certificate: UnknownIssuer", CERTIFICATE),
+            ("Connection failed: its certificate is not accepted: no trusted authority has signed it", CERTIFICATE),
             ("404 - Not Found", REGISTRY),
             ("401 - Unauthorized", SIGN_IN),
         ] {

@@ -1,4 +1,7 @@
-//! The link of the first start, which signs the operator in once.
+//! Links that sign in once.
+//!
+//! The code of the first start exists only in the memory of its process. That of `roadstead ui` is the encrypted token, so that it
+//! works at every gateway, and the metadata records its use.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,8 +11,12 @@ use axum::extract::State;
 use axum::response::IntoResponse as _;
 use axum::routing::get;
 use axum::{Extension, Router};
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
 use ring::digest::{SHA256, digest};
+use roadstead_api::endpoints::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
+use roadstead_api::v1;
+use roadstead_base::secrets::encryption::Purpose;
 use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::digest::encode_hex;
@@ -17,10 +24,12 @@ use roadstead_proto::time::Timestamp;
 
 use crate::api::Api;
 use crate::browser::Browser;
-use crate::error::Result;
+use crate::cookie_encryption::{seal, unseal};
+use crate::error::{PageError, Result};
 use crate::layout;
 
 const PATH: &str = "/ui/sign-in/once";
+const NO_WRITES: &str = "The link cannot be used while the metadata takes no writes. Sign in with a token.";
 
 /// A random code that stands for a token. It exists only in the memory of this process.
 pub struct SignInLink {
@@ -29,7 +38,7 @@ pub struct SignInLink {
 }
 
 impl SignInLink {
-    pub const LIFETIME: Duration = Duration::from_secs(15 * 60);
+    pub const LIFETIME: Duration = SIGN_IN_LINK_LIFETIME;
 
     /// `None` if the operating system returns no random bytes.
     pub fn new(token: Secret) -> Option<Self> {
@@ -66,14 +75,34 @@ impl UnusedLink {
 }
 
 pub fn routes(link: Option<SignInLink>, now: Timestamp) -> Router {
-    Router::new().route(PATH, get(open).post(open)).with_state(Arc::new(UnusedLink::new(link, now)))
+    Router::new()
+        .route(SIGN_IN_LINK.operation.path, get(create))
+        .route(PATH, get(open).post(open))
+        .with_state(Arc::new(UnusedLink::new(link, now)))
 }
 
 #[derive(Template)]
 #[template(path = "sign_in_link.html")]
 struct LinkPage<'a> {
     browser: &'a Browser,
+    /// The name of the token.
+    name: &'a str,
     is_refused: bool,
+}
+
+/// Only a token in the header counts. With a cookie, a session could prolong itself.
+async fn create(
+    Extension(backend): Extension<Backend>,
+    Extension(browser): Extension<Arc<Browser>>,
+    Extension(api): Extension<Api>,
+) -> Result {
+    let token = browser.headers.get("private-token").and_then(|token| token.to_str().ok());
+    let token = Secret::new(token.ok_or_else(PageError::not_found)?);
+    if api.transport.with_token(&token).call(v1::WHOAMI).await?.token_id.is_none() {
+        return Err(PageError::new(StatusCode::FORBIDDEN, super::OF_A_JOB));
+    }
+    let code = seal(&backend.keyring, Purpose::SignInLink, browser.clock.now.after(SignInLink::LIFETIME), &token)?;
+    Ok(([(CONTENT_TYPE, "application/json")], format!("\"{PATH}?code={code}\"")).into_response())
 }
 
 async fn open(
@@ -83,11 +112,27 @@ async fn open(
     Extension(api): Extension<Api>,
     method: Method,
 ) -> Result {
-    let page = |is_refused| layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, is_refused });
+    let code = browser.query.text("code");
+    let sealed = match unseal(&backend.keyring, Purpose::SignInLink, browser.clock.now, code) {
+        Some(sealed) => Some((api.transport.with_token(&sealed.content).call(v1::WHOAMI).await?, sealed)),
+        None => None,
+    };
+    let name = sealed.as_ref().map_or("admin", |(caller, _)| &caller.name);
+    let page =
+        |is_refused| layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, name, is_refused });
     if !is_intended(&method, &browser.headers) {
         return page(false);
     }
-    match link.redeem(browser.query.text("code"), browser.clock.now) {
+    let token = match &sealed {
+        Some((caller, sealed)) => {
+            let is_unused = backend.sessions.use_link(caller, sealed.ends_at).await;
+            is_unused
+                .map_err(|_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, NO_WRITES))?
+                .then(|| sealed.content.clone())
+        }
+        None => link.redeem(code, browser.clock.now),
+    };
+    match token {
         Some(token) => super::enter(&backend, &browser, api, &token, "").await,
         None => Ok((StatusCode::FORBIDDEN, page(true)?).into_response()),
     }

@@ -1,5 +1,8 @@
 //! `roadstead login` and `logout`: the token of the user, and the configuration of docker that leads to it.
 
+pub mod credential_helper;
+pub(crate) mod ui;
+
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::os::unix::fs::symlink;
@@ -16,7 +19,7 @@ use roadstead_proto::text::shell_word;
 use serde_json::{Map, Value, json};
 use url::Url;
 
-use super::credential_helper::{self, PROGRAM};
+use self::credential_helper::PROGRAM;
 use crate::error::ClientError;
 use crate::output::{CommandOutput, cell};
 

@@ -1,0 +1,102 @@
+//! `roadstead audit`.
+
+use std::time::Duration;
+
+use roadstead_api::client::PER_PAGE_MAX;
+use roadstead_api::{AuditQuery, AuditRow, Record, RecordKind, Time, TrafficFilter, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::named;
+use roadstead_cli_common::exit::progress;
+use roadstead_proto::limits::AUDIT_RECORDS_MAX;
+use serde_json::json;
+
+use super::usage::FilterFlags;
+use crate::error::ClientError;
+use crate::output::{Column, CommandOutput, cell, rows, seconds, short_image};
+
+pub(crate) const LONG_ABOUT: &str = "\
+Show who pulled and changed what, newest first, by default in the last 30 days.
+
+A maintainer reads the records of its group, and an admin all. A change shows its old and new values, but never a password. With
+`--output json`, a pull has one record for each manifest that the client requested.
+
+Examples:
+  roadstead audit --kind change --upstream docker-hub
+  roadstead audit --image library/python --from 24h";
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Only pulls, or only changes
+    #[arg(long, value_name = "KIND", value_parser = named(RecordKind::ALL, RecordKind::name))]
+    kind: Option<RecordKind>,
+    /// Only pulls that failed
+    #[arg(long)]
+    failed: bool,
+    /// Only pulls of this image: a part of its name, or a pattern with *
+    #[arg(long, value_name = "IMAGE")]
+    image: Option<String>,
+    /// Only this token, job or person, by a part of its name
+    #[arg(long, value_name = "NAME")]
+    principal: Option<String>,
+    #[command(flatten)]
+    filter: FilterFlags,
+    /// Most pulls and changes to list
+    #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
+    limit: u16,
+}
+
+const COLUMNS: [Column<AuditRow>; 4] = [
+    ("TIME (UTC)", |row| seconds(&row.first().at)),
+    ("WHO", |row| cell(row.who())),
+    ("WHAT", what),
+    ("RESULT", |row| cell(row.result())),
+];
+
+fn what(row: &AuditRow) -> String {
+    let mut lines = vec![cell(row.what())];
+    if let Some(pull) = row.pulls().next() {
+        let by_digest = format!("{}@{}", pull.image, pull.reference);
+        lines[0] = lines[0].replace(&by_digest, &short_image(&pull.image, &pull.reference));
+    }
+    lines.extend(row.details().iter().map(|detail| format!("  {}", cell(detail))));
+    lines.extend(row.is_unverified().then(|| "  The file of this record may have been changed.".to_owned()));
+    lines.join("\n")
+}
+
+pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
+    let Flags { kind, failed, image, principal, filter, limit } = flags;
+    let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
+    // Every error contains the empty text.
+    let error = failed.then(String::new);
+    let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error };
+    let (found, unread_before) = read(api, query, limit.into()).await?;
+    if let Some(time) = unread_before {
+        progress(format_args!("These are the newest records. `--to {}` continues with older ones.", cell(time)));
+    }
+    let text = if found.is_empty() { "No record fits.\n".to_owned() } else { rows(&COLUMNS, &found) };
+    let records: Vec<&Record> = found.iter().flat_map(|row| row.records().iter().rev()).collect();
+    Ok(CommandOutput::new(text, json!(records)))
+}
+
+/// The newest rows, and the time before which there may be more.
+async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>), ClientError> {
+    // The end of a query is exclusive.
+    let including = |record: &Record| Some(Time::from(record.time()?.after(Duration::from_millis(1))).to_string());
+    let mut records = Vec::new();
+    for number in 1..=AUDIT_RECORDS_MAX / PER_PAGE_MAX {
+        let mut page = api.page(number, "read the audit log", v1::LIST_AUDIT_RECORDS.fields(&query)).await?;
+        records.append(&mut page.entries);
+        let mut found = AuditRow::all(&records);
+        if let Some(next) = found.get(limit) {
+            let time = next.records().last().and_then(including);
+            found.truncate(limit);
+            return Ok((found, time));
+        }
+        if page.next().is_none() {
+            return Ok((found, page.looked_back_to().map(str::to_owned)));
+        }
+        // With a fixed end, new records do not shift the pages.
+        query.to = query.to.or_else(|| including(records.first()?));
+    }
+    Ok((AuditRow::all(&records), records.last().and_then(including)))
+}

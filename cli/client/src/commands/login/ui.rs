@@ -1,0 +1,27 @@
+//! `roadstead ui`.
+
+use roadstead_api::endpoints::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
+use roadstead_api::v1;
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::exit::progress;
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::output::{CommandOutput, cell};
+
+/// Only the link goes to standard output, so that it can be passed to a browser.
+pub async fn run(api: &Api) -> Result<CommandOutput, ClientError> {
+    let action = "get a sign-in link";
+    let caller = api.call(action, v1::WHOAMI).await?;
+    if caller.token_id.is_none() {
+        let reason = "the token of a CI job does not sign in to the web interface; use another token".to_owned();
+        return Err(ApiError::Refused { action: action.to_owned(), reason }.into());
+    }
+    let url = format!("{}{}", api.url(), cell(&*api.call(action, SIGN_IN_LINK).await?));
+    let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
+    progress(format_args!(
+        "Open the web interface as {}. This link works once, for {minutes} minutes:\n",
+        cell(&caller.name)
+    ));
+    Ok(CommandOutput::new(format!("{url}\n"), json!({ "url": url })))
+}

@@ -1,0 +1,60 @@
+//! What the commands print of an upstream.
+
+use std::time::Duration;
+
+use roadstead_api::FullUpstream;
+use roadstead_cli_common::text_forms::DurationText;
+
+use super::flags;
+use crate::commands::adoption::counted;
+use crate::names::{NamedColumn, Names};
+use crate::output::{cell, joined, optional, yes_or_no};
+
+pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
+    ("ID", |upstream, _| cell(upstream.common.id)),
+    ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+    ("NAME", |upstream, _| cell(&upstream.common.name)),
+    ("FAILS", |upstream, _| yes_or_no(upstream.failure.is_some())),
+    ("URL", |upstream, _| cell(&upstream.common.url)),
+    ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
+    ("USER", |upstream, _| flags::account(upstream)),
+    ("REGISTRIES", registries),
+    ("FRESH", |upstream, _| match upstream.cache_validity_seconds {
+        0 => "forever".to_owned(),
+        seconds => DurationText(Duration::from_secs(seconds)).to_string(),
+    }),
+    ("ON ERROR", |upstream, _| cell(upstream.on_error)),
+    ("ON 404", |upstream, _| cell(upstream.on_not_found)),
+    ("HARDENED", |upstream, _| yes_or_no(upstream.hardened)),
+    ("OWNS", |upstream, _| {
+        joined(upstream.owns.iter().map(String::as_str).chain(upstream.host_only.then_some("(by host)")))
+    }),
+    ("RULES", |upstream, _| upstream.rules.len().to_string()),
+];
+
+pub(super) const LIST_COLUMNS: [NamedColumn<FullUpstream>; 6] = [
+    ("ID", |upstream, _| cell(upstream.common.id)),
+    ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+    ("NAME", |upstream, _| cell(&upstream.common.name)),
+    ("URL", |upstream, _| cell(&upstream.common.url)),
+    ("REGISTRIES", registries),
+    ("NOTES", notes),
+];
+
+fn registries(upstream: &FullUpstream, names: &Names) -> String {
+    let name = |id| names.known_registry(id).unwrap_or_else(|| "(of another group)".to_owned());
+    joined(upstream.registry_upstreams.iter().map(|one| name(one.registry_id)))
+}
+
+fn notes(upstream: &FullUpstream, _: &Names) -> String {
+    let notes = [
+        upstream.failure.as_ref().map(|_| "FAILS".to_owned()),
+        upstream.hardened.then(|| "hardened".to_owned()),
+        upstream.account().map(|_| format!("as {}", flags::account(upstream))),
+        upstream.stands_for.as_ref().map(|host| format!("stands for {host}")),
+        upstream.host_only.then(|| "host only".to_owned()),
+        (!upstream.owns.is_empty()).then(|| format!("owns {}", upstream.owns.join(" "))),
+        (!upstream.rules.is_empty()).then(|| counted(upstream.rules.len() as u64, "rule")),
+    ];
+    joined(notes.into_iter().flatten())
+}

@@ -1,0 +1,61 @@
+//! Breaks long lines at spaces. A word is never broken, so that names and digests can be copied.
+
+/// The columns that tables and help texts fit in.
+pub const LINE_WIDTH: usize = 120;
+
+/// A line of prose of this length was broken by hand, and continues on the next one.
+const FULL_LINE: usize = 100;
+
+/// The columns that a text takes, without the escape sequences of its styles.
+pub(super) fn columns(text: &str) -> usize {
+    let styles = text.split('\u{1b}').skip(1).filter_map(|rest| rest.chars().position(|char| char == 'm'));
+    text.chars().count() - styles.map(|end| end + 2).sum::<usize>()
+}
+
+/// The lines of a text. There is at least one. A command in backticks stays on one line if it fits.
+pub fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    for mut rest in text.split('\n') {
+        while columns(rest) > width {
+            let spaces = || rest.match_indices(' ').map(|(at, _)| at);
+            let fitting = || spaces().take_while(|at| columns(&rest[..*at]) <= width);
+            let outside_command = fitting().filter(|at| rest[..*at].matches('`').count().is_multiple_of(2)).last();
+            let Some(end) = outside_command.or_else(|| fitting().last()).or_else(|| spaces().next()) else { break };
+            lines.push(rest[..end].to_owned());
+            rest = &rest[end + 1..];
+        }
+        lines.push(rest.to_owned());
+    }
+    lines
+}
+
+/// Wraps a help text. The description of an option or a command continues below its first word.
+pub fn wrapped_help(help: &str) -> String {
+    let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
+    let lines: Vec<&str> = help.lines().collect();
+    let mut text = String::new();
+    for paragraph in lines.chunk_by(|line, next| is_prose(line) && is_prose(next) && columns(line) >= FULL_LINE) {
+        let line = paragraph.join(" ");
+        let mut gaps = line.rmatch_indices("  ").map(|(at, _)| at + 2);
+        let (start, rest) = line.split_at(gaps.find(|at| columns(&line[..*at]) <= LINE_WIDTH / 2).unwrap_or(0));
+        let indent = columns(start);
+        text += &format!("{start}{}\n", wrapped(rest, LINE_WIDTH - indent).join(&format!("\n{:indent$}", "")));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_and_commands_stay_whole() {
+        assert_eq!(wrapped("a b sha256:0123456789 run `c d e`", 9), ["a b", "sha256:0123456789", "run", "`c d e`"]);
+    }
+
+    #[test]
+    fn a_description_continues_in_its_column() {
+        let line = format!("  \u{1b}[1m--flag\u{1b}[0m  {}", "a".repeat(108));
+        assert_eq!(wrapped_help(&format!("{line} b c")), format!("{line} b\n          c\n"));
+    }
+}

@@ -1,0 +1,49 @@
+//! `roadstead audit`.
+
+use serde_json::json;
+
+use super::console::Console;
+use crate::world::TAG;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_shows_only_the_values_that_differ_and_no_password() {
+    let console = Console::new().await;
+    for (password, hardened) in [("hunter2", "false"), ("hunter3", "false"), ("hunter3", "true")] {
+        let file = console.world.write("password", password);
+        console.does(&[
+            "upstream",
+            "update",
+            "local",
+            "--username",
+            "me",
+            "--password-file",
+            &file,
+            "--hardened",
+            hardened,
+        ]);
+    }
+    console.until(|| console.does(&["audit"]).contains("hardened: false → true")).await;
+    let records = console.json(&["audit", "--limit", "2"]);
+    let fields: Vec<_> = records.as_array().unwrap().iter().map(|record| &record["fields"]).collect();
+    assert_eq!(json!(fields), json!([["hardened"], ["password"]]));
+    assert!(console.does(&["audit"]).contains("password: replaced"));
+    assert!(!console.json(&["audit"]).to_string().contains("hunter"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_keep_their_names_after_they_are_gone() {
+    let console = Console::new().await;
+    console.does(&["group", "create", "shop"]);
+    console.does(&["upstream", "link", "local", "--registry", "shop"]);
+    console.does(&["upstream", "unlink", "local", "--registry", "shop"]);
+    console.does(&["token", "create", "laptop"]);
+    console.does(&["token", "revoke", "laptop"]);
+    console.world.pull(&console.roadstead, TAG).await;
+    console.until(|| console.does(&["audit"]).contains("pulled library/demo:1")).await;
+
+    assert!(console.does(&["audit"]).contains("revoked token laptop"));
+    let shared = console.does(&["audit", "--kind", "change", "--upstream", "local"]);
+    assert!(shared.contains("added upstream default/local to registry shop"), "{shared}");
+    assert!(shared.contains("removed upstream default/local from registry shop"), "{shared}");
+    assert!(!shared.contains("laptop") && !shared.contains("pulled"), "{shared}");
+}
