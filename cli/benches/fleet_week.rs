@@ -208,7 +208,7 @@ fn stories(day: Day, teams: &[Team], dependencies: &[Dependency]) -> Vec<Story> 
         let mut story =
             Story::sample(&format!("{number:016x}"), day.start().after(Duration::from_millis(number as u64)));
         let steps = [
-            "The pull is allowed, from these upstreams in order: `hub`, `hardened`, `quay`, `mcr`, `ghcr`.",
+            "5 upstreams may answer: first `hub`, then `hardened`, then `quay`, then `mcr`, then `ghcr`.",
             "It is not in the cache.",
         ];
         story.steps.splice(..0, steps.map(Step::new));

@@ -154,7 +154,7 @@ async function story({ newPage, inspect, step }) {
     await page.keyboard.insertText(printed);
     await click("Explain this error");
     await headline("The pull failed because “dhi” refuses our password.");
-    assert.equal(new URL(page.url()).search, "");
+    assert.match(new URL(page.url()).search, /^\?q=\w+$/);
     await click("Why did my pull fail?");
     await page.getByLabel("Paste what the client printed").fill(printed);
     await click("Explain the failure");

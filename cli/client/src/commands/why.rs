@@ -6,17 +6,17 @@ use std::io::{IsTerminal as _, Read as _};
 use roadstead_api::{Cause, Step, Story, Why, WhyQuery, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
-use roadstead_cli_common::text_forms::UNKNOWN;
+use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 
 use crate::error::{ClientError, PlanError};
-use crate::output::{Column, CommandOutput, cell, optional, rows, time};
+use crate::output::{Column, CommandOutput, cell, optional, rows, short_image, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Find out why a pull failed or was slow.
 
-Takes what the client printed, a request ID or an image, and shows what happened to the request, at whichever gateway. Of a log, the
-last failed pull counts. Only request IDs, images, digests and statuses are sent to the server. Without a text, lists the newest
+Takes what the client printed, a request ID or an image, and shows what happened to the request, at whichever gateway. Of the log of a job or
+of an image build, the last failed pull counts. Only request IDs, images, digests and statuses are sent to the server. Without a text, lists the newest
 requests that failed or were slow.
 
 Examples:
@@ -80,12 +80,7 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
 
 fn image(story: &Story) -> String {
     let Some(repository) = &story.repository else { return UNKNOWN.to_owned() };
-    cell(match story.reference.as_deref() {
-        // The algorithm and twelve digits.
-        Some(digest) if digest.contains(':') => format!("{repository}@{}", digest.get(..19).unwrap_or(digest)),
-        Some(tag) => format!("{repository}:{tag}"),
-        None => repository.clone(),
-    })
+    story.reference.as_ref().map_or_else(|| cell(repository), |reference| short_image(repository, reference))
 }
 
 const COLUMNS: [Column<Story>; 6] = [
@@ -114,24 +109,24 @@ fn list(why: &Why) -> String {
 
 fn answer(why: &Why) -> String {
     let Some((story, others)) = why.stories.split_first() else {
-        return format!("{}\n{}\n", cell(&why.summary), cell(&why.advice));
+        return paragraph(0, &why.summary) + &paragraph(0, &why.advice);
     };
     let outcome = if story.failed { "The pull failed." } else { "The client got what it requested." };
-    let mut text = format!("{outcome} {}\n{}\n", cell(&why.summary), cell(&why.advice));
+    let mut text = paragraph(0, &format!("{outcome} {}", why.summary)) + &paragraph(0, &why.advice);
     if !why.is_certain {
         text.push_str("This is the newest request that fits the text. It may be of another pull.\n");
     }
-    let by = story.principal.as_ref().map(|name| format!(" by {}", cell(name))).unwrap_or_default();
-    let from = story.client.as_ref().map(|address| format!(" from {}", cell(address))).unwrap_or_default();
+    let by = story.principal.as_ref().map(|name| format!(" from {}", cell(name))).unwrap_or_default();
+    let from = story.client.as_ref().map(|address| format!(" ({})", cell(address))).unwrap_or_default();
     let _ = write!(
         text,
-        "\nRequest {} for the {} of {}{by}{from}, at gateway {}, {} UTC:\n{}",
+        "\nRequest {} for the {} of {}\ncame{by}{from} to gateway {} at {} UTC:\n\n{}",
         cell(&story.request_id),
         cell(&story.operation),
         image(story),
         cell(&story.gateway),
         time(&story.at),
-        steps(&story.steps),
+        outline(story),
     );
     if let Some(trace) = &story.trace_id {
         let _ = writeln!(text, "Its trace is {}.", cell(trace));
@@ -152,15 +147,24 @@ fn answer(why: &Why) -> String {
     text
 }
 
-/// The steps of a story or of an explanation, one in each line.
-pub(crate) fn steps(steps: &[Step]) -> String {
+fn paragraph(indent: usize, text: &str) -> String {
+    wrapped(&cell(text), LINE_WIDTH - indent).iter().map(|line| format!("{:indent$}{line}\n", "")).collect()
+}
+
+/// Each stage of a story with its reasons below it. A failure has a mark.
+pub(crate) fn outline(story: &Story) -> String {
     let mut text = String::new();
-    for step in steps {
-        let time = step.after_ms.map(|ms| format!("{ms:>6} ms  ")).unwrap_or_default();
-        let _ = writeln!(text, "  {time}{}", cell(&step.text));
-        if let Some(detail) = step.detail.as_ref().filter(|detail| !step.text.contains(detail.as_str())) {
-            let _ = writeln!(text, "  {:1$}({2})", "", time.len(), cell(detail));
+    for stage in &story.outline {
+        let start = format!("{:>6} ms {} ", stage.after_ms, if stage.cause.is_some() { '!' } else { ' ' });
+        let _ = writeln!(text, "{start}{}", cell(&stage.fact));
+        if !stage.reasons.is_empty() {
+            text += &paragraph(start.len() + 2, &stage.reasons.join(" "));
         }
     }
     text
+}
+
+/// The steps of an explanation, one in each line.
+pub(crate) fn steps(steps: &[Step]) -> String {
+    steps.iter().map(|step| format!("  {}\n", cell(&step.text))).collect()
 }

@@ -1,6 +1,7 @@
 //! The web interface, as a browser without JavaScript uses it. `tests/e2e` tests it in a real one.
 
 mod adoption;
+mod audit_and_why;
 mod images;
 mod issuer;
 mod live;

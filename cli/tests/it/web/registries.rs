@@ -36,6 +36,7 @@ async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_re
     admin.send("/ui/upstreams/1/rules", &[rule, ("confirmed", "yes")]).await;
     assert_eq!(world.get(&roadstead, "manifests/1").await.status(), 403);
     let why = admin.send("/ui/why", &[("text", "library/demo:1")]).await;
+    let why = admin.open(&why.location).await;
     assert_eq!(why.headline(), "The pull failed because a rule denies this image.");
 
     admin.send("/ui/upstreams/1/rules/delete", &[rule, ("confirmed", "yes")]).await;

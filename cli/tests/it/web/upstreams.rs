@@ -59,7 +59,7 @@ async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
 
     let drawn = async {
         let chart = "In 12 hours, 2 requests failed for any reason";
-        while !admin.send("/ui/why", &[("text", "library/demo:2")]).await.html.contains(chart) {}
+        while !admin.open("/ui/why?q=library/demo:2").await.html.contains(chart) {}
     };
     tokio::time::timeout(TIMEOUT, drawn).await.expect("the chart has both requests");
 }

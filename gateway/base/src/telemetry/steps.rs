@@ -6,14 +6,43 @@ use std::fmt::Display;
 use roadstead_proto::records::story::{Cause, Step};
 
 const ASKED: &str = "is asked.";
+const MAY_ANSWER: &str = "may answer:";
+
+/// What a step is about. The outline of a story has one stage for each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Topic {
+    Access,
+    /// The rules, and the upstreams that may answer.
+    Routing,
+    Cache,
+    Fetch,
+    Response,
+}
+
+/// Stored steps have only their sentence and their cause, so those decide.
+pub fn topic(step: &Step) -> Topic {
+    let begins = |beginnings: &[&str]| beginnings.iter().any(|words| step.text.starts_with(words));
+    match step.cause {
+        Some(Cause::SignIn | Cause::InvalidRequest) => Topic::Access,
+        Some(Cause::Rule) => Topic::Routing,
+        Some(Cause::Storage) => Topic::Cache,
+        Some(Cause::Slow | Cause::GatewayStopped) => Topic::Response,
+        _ if begins(&["The client ", "The body "]) => Topic::Response,
+        None if step.text.contains(MAY_ANSWER) || begins(&["Rule ", "By ", "An upstream is left out"]) => {
+            Topic::Routing
+        }
+        None if begins(&[&cached().text, &unconfirmed().text, &not_cached().text]) => Topic::Cache,
+        _ => Topic::Fetch,
+    }
+}
 
 /// The client may pull from these upstreams.
 pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
     let names: Vec<String> = upstreams.map(|name| format!("`{name}`")).collect();
     Step::new(match &names[..] {
-        [] => "The pull is allowed, but no upstream may have this name.".to_owned(),
-        [only] => format!("The pull is allowed, from upstream {only}."),
-        _ => format!("The pull is allowed, from these upstreams in order: {}.", names.join(", ")),
+        [] => format!("No upstream {MAY_ANSWER} the registry has none for this name."),
+        [only] => format!("Only upstream {only} {MAY_ANSWER} no other one is asked for this name."),
+        _ => format!("{} upstreams {MAY_ANSWER} first {}.", names.len(), names.join(", then ")),
     })
 }
 

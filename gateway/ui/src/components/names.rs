@@ -73,6 +73,11 @@ impl Prose {
     pub fn new(text: impl AsRef<str>) -> Self {
         Self(sentence(text.as_ref()))
     }
+
+    /// Adds neither a capital letter nor a full stop.
+    pub fn verbatim(text: impl AsRef<str>) -> Self {
+        Self(text.as_ref().to_owned())
+    }
 }
 
 html_safe!(ImageName, Command, Prose);

@@ -3,8 +3,10 @@
 use askama::Template;
 use axum::Router;
 use axum::extract::Path;
+use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
-use roadstead_api::{Cause, CauseCount, Step, Story, Time, TrafficFilter, TrafficQuery, TrafficStep, Why, v1};
+use roadstead_api::{Cause, CauseCount, Stage, Story, Time, TrafficFilter, TrafficQuery, TrafficStep, Why, v1};
+use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
@@ -15,7 +17,7 @@ use crate::format::{self, LocalClock};
 use crate::pages::upstream_health::HALF_HOUR_MS;
 use crate::visit::Visit;
 
-/// Clients print the cause last, after their progress.
+/// The end of a text that the form shows again. Clients print the cause last, after their progress.
 const TEXT_CHARACTERS_MAX: usize = 2000;
 const CHART_HALF_HOURS: u64 = 24;
 /// The column of the chart has room for three times.
@@ -54,14 +56,21 @@ async fn by_request(visit: Visit, Path(request): Path<String>) -> Result {
 }
 
 pub async fn explain(visit: &Visit, text: &str) -> Result {
+    let terms = Some(SearchTerms::of(text)).filter(|terms| !terms.is_empty()).map(|terms| terms.to_string());
     let text: String = text.chars().skip(text.chars().count().saturating_sub(TEXT_CHARACTERS_MAX)).collect();
     let query = Fields::default().with("text", &text).with("cause", visit.query.text("cause"));
-    let fields = json!({ "text": query.optional("text"), "cause": query.optional("cause") });
+    let fields = json!({ "text": terms.clone().or_else(|| query.optional("text")), "cause": query.optional("cause") });
     let (why, form) = match visit.api.call(v1::WHY.unchecked_fields(fields)).await {
         Ok(why) => (Some(why), Form::new(query.clone())),
         Err(error) if error.status.is_server_error() => return Err(error),
         Err(error) => (None, Form::refused(&query, error)?),
     };
+    // The answer to a posted text gets an address that can be shared. Of the text, only its search terms are in it.
+    let is_posted = visit.form.iter().next().is_some();
+    if let (Some(why), Some(terms)) = (why.as_ref().filter(|why| is_posted && why.cause.is_some()), &terms) {
+        let shared = why.stories.first().filter(|_| why.is_certain).map_or(terms, |story| &story.request_id);
+        return Ok(Redirect::to(&Fields::default().with("q", shared.trim()).link("/ui/why")).into_response());
+    }
     let mut page = WhyPage {
         visit,
         headline: "Why did my pull fail?".to_owned(),
@@ -95,12 +104,19 @@ impl<'a> WhyPage<'a> {
         }
         self.doubt = match (why.is_complete, why.is_certain || !self.form.values.has("text")) {
             (false, _) => Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing."),
-            (_, false) => Some("This is the newest failure that fits the text. It may not be yours."),
+            (_, false) => Some(
+                "This is the newest failure that fits the text. It may not be yours. If Roadstead is a mirror, the client may have printed the error of its next registry.",
+            ),
             _ => None,
         };
+        self.form = Form::new(Fields::default());
         // Stories name an upstream only in their sentences.
         let upstreams = self.visit.upstreams().await?;
-        let mut upstreams = upstreams.iter().map(|upstream| &upstream.common);
+        let registry = self.story.and_then(|story| story.registry_id);
+        let mut upstreams = upstreams
+            .iter()
+            .filter(|upstream| upstream.registry_upstreams.iter().any(|link| Some(link.registry_id) == registry))
+            .map(|upstream| &upstream.common);
         let upstream = upstreams.find(|upstream| why.summary.contains(&format!("`{}`", upstream.name)));
         let name = upstream.map_or("an upstream".to_owned(), |upstream| format!("“{}”", upstream.name));
         let is_of_renewal = cause.is_of_renewal(&why.summary);
@@ -111,7 +127,7 @@ impl<'a> WhyPage<'a> {
             Some(story) if !story.failed => format!("The pull worked, although {reason}."),
             _ => format!("The pull failed because {reason}."),
         };
-        advice.unwrap_or(&why.advice).clone_into(&mut self.advice);
+        advice.unwrap_or_else(|| cause.general_advice(&why.summary)).clone_into(&mut self.advice);
         self.action = match (cause, upstream.filter(|upstream| self.visit.may_change(upstream.group_id))) {
             (Cause::UpstreamCredentials, Some(upstream)) if !is_of_renewal => {
                 Some(("Replace the password", format!("/ui/upstreams/{}", upstream.id)))
@@ -120,6 +136,7 @@ impl<'a> WhyPage<'a> {
                 Some(("Test the connection", format!("/ui/upstreams/{}", upstream.id)))
             }
             (Cause::Rule, Some(upstream)) => Some(("See the rules", format!("/ui/upstreams/{}#rules", upstream.id))),
+            (Cause::Rule, None) => registry.map(|id| ("See the rules", format!("/ui/registries/{id}#rules"))),
             (Cause::SignIn, _) if self.visit.is_admin() => Some(("Create a token", "/ui/settings/tokens".to_owned())),
             (Cause::Storage | Cause::Gateway, _) if self.visit.is_admin() => {
                 Some(("See the cluster", "/ui/cluster".to_owned()))
@@ -174,24 +191,15 @@ fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -
 fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
     let later = Some("Nothing is wrong with your job or your token. Pull again later.");
     let (reason, advice) = match cause {
-        Cause::UpstreamUnavailable => ("UPSTREAM does not answer", later),
+        Cause::UpstreamUnavailable => ("UPSTREAM is unavailable", later),
         Cause::UpstreamTimeout => ("UPSTREAM answers too slowly", later),
-        Cause::UpstreamCredentials => (
-            "UPSTREAM refuses our password",
-            Some(
-                "Nothing is wrong with your job or your token. Pull again once a maintainer has replaced the password.",
-            ),
-        ),
+        Cause::UpstreamCredentials => ("UPSTREAM refuses our password", None),
         Cause::UpstreamRefusal => ("UPSTREAM refuses this image", None),
         Cause::RateLimit => ("the pull limit of UPSTREAM is used up", later),
         Cause::DamagedContent => ("UPSTREAM sent damaged content", None),
         Cause::NotFound => ("no upstream has this image", None),
-        Cause::Rule => {
-            ("a rule denies this image", Some("Pull another image, or ask a maintainer to change the rule."))
-        }
-        Cause::SignIn => {
-            ("the client has no valid token", Some("Run `docker login` with a valid token. An admin can create one."))
-        }
+        Cause::Rule => ("a rule denies this image", None),
+        Cause::SignIn => ("the client has no valid token", None),
         Cause::InvalidRequest => {
             ("its address is wrong", Some("The page of a registry shows what to put in front of an image’s name."))
         }
@@ -201,7 +209,8 @@ fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
         Cause::Gateway => ("the gateway had a fault", None),
         Cause::Slow => ("it was slow", None),
         Cause::ClientDiskFull => ("the client’s disk is full", None),
-        Cause::ClientConnection => ("the client does not reach Roadstead", None),
+        Cause::ClientConnection => ("the client does not reach or trust the server that it names", None),
+        Cause::ClientPlainHttp => ("the client refuses plain HTTP", None),
     };
     (reason.replace("UPSTREAM", upstream), advice)
 }
@@ -217,18 +226,8 @@ fn image(story: &Story) -> Option<ImageName> {
     Some(ImageName::new(name).linked(story.registry_id))
 }
 
-/// A guess at what was meant follows the fact after a semicolon.
-fn fact_and_hint(step: &Step) -> (&str, &str) {
-    step.text.split_once("; ").unwrap_or((&step.text, ""))
-}
-
-/// A detail often repeats its step, with another form of the verb.
-fn without_verb(detail: &str) -> &str {
-    detail.split_once(' ').map_or(detail, |(_, rest)| rest)
-}
-
-fn sign(step: &Step) -> Sign {
-    match step.cause {
+fn sign(stage: &Stage) -> Sign {
+    match stage.cause {
         None => Sign::Dot,
         Some(Cause::NotFound) => Sign::No,
         Some(Cause::Slow) => Sign::Warn,

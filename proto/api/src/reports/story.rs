@@ -2,6 +2,7 @@ use roadstead_proto::configuration::upstream::NOT_RENEWED;
 use roadstead_proto::limits;
 use roadstead_proto::records::story as domain;
 use roadstead_proto::records::story::search::STORIES_FOUND_MAX;
+use roadstead_proto::text::shell_word;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -82,8 +83,23 @@ pub struct Story {
     pub summary: String,
     /// What happened, in order.
     pub steps: Vec<Step>,
+    /// The same in at most five stages: access, choice of upstreams, cache, their answers, and the response.
+    pub outline: Vec<Stage>,
     /// The ID of its trace; null if traces are not exported.
     pub trace_id: Option<String>,
+}
+
+/// The steps of a pull that have one subject.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Stage {
+    /// Milliseconds since the request arrived.
+    pub after_ms: u64,
+    /// Its result, as a sentence without a full stop.
+    pub fact: String,
+    /// Sentences that explain the result.
+    pub reasons: Vec<String>,
+    /// Set if the result is a failure.
+    pub cause: Option<Cause>,
 }
 
 /// One thing that happened in a pull, or that would happen.
@@ -143,6 +159,8 @@ names! {
         ClientDiskFull = "client_disk_full",
         /// The client does not reach the gateway.
         ClientConnection = "client_connection",
+        /// The client expects HTTPS, and the server speaks plain HTTP.
+        ClientPlainHttp = "client_plain_http",
     }
 }
 
@@ -152,17 +170,38 @@ impl Cause {
         self == Self::UpstreamCredentials && summary.contains(NOT_RENEWED)
     }
 
-    /// What to do about it, given the summary of the story.
-    pub fn advice(self, summary: &str) -> &'static str {
+    /// What to do about it, given the summary and the registry of the story.
+    pub fn advice(self, summary: &str, registry: Option<u64>) -> String {
+        let upstream = summary.split_once("pstream `").and_then(|(_, rest)| rest.split_once('`'));
+        let upstream = upstream.map(|(name, _)| shell_word(name));
+        let command = match (self, upstream) {
+            _ if self.is_of_renewal(summary) => String::new(),
+            (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => {
+                format!(" The group that owns the upstream can check it with `roadstead upstream test {name}`.")
+            }
+            (Self::UpstreamCredentials, Some(name)) => {
+                format!(" The command is `roadstead upstream update {name} --password-stdin`.")
+            }
+            (Self::Rule, Some(name)) => format!(" `roadstead upstream rules {name}` shows the rules."),
+            (Self::Rule, None) if let Some(id) = registry => {
+                format!(" `roadstead rule list --registry {id}` shows the rules.")
+            }
+            _ => String::new(),
+        };
+        format!("{}{command}", self.general_advice(summary))
+    }
+
+    /// The advice without the command for one upstream or registry.
+    pub fn general_advice(self, summary: &str) -> &'static str {
         match self {
             _ if self.is_of_renewal(summary) => {
                 "Nothing is wrong with the client or its token. The operator corrects the upstream's keys, its role or its file, and the gateway tries again."
             }
             Self::UpstreamUnavailable | Self::UpstreamTimeout => {
-                "Nothing is wrong with the client or its token. Pull again later; `roadstead upstream test NAME` checks the upstream."
+                "Nothing is wrong with the client or its token. Pull again later."
             }
             Self::UpstreamCredentials => {
-                "Nothing is wrong with the client or its token. A maintainer stores new credentials with `roadstead upstream update NAME`."
+                "Nothing is wrong with the client or its token. An admin, or a maintainer of the group that owns the upstream, has to replace its password."
             }
             Self::UpstreamRefusal => "Ask the operator of the upstream, or pull another image.",
             Self::RateLimit => "Pull again later. `roadstead usage pull-limit` shows who has used up the limit.",
@@ -172,8 +211,8 @@ impl Cause {
             Self::NotFound => {
                 "Check the name and the tag. A private image is also not found if the upstream's account may not read it."
             }
-            Self::Rule => "Pull another image, or ask a maintainer: `roadstead upstream rules NAME` shows the rules.",
-            Self::SignIn => "Sign in with a valid token. A maintainer creates one with `roadstead token create NAME`.",
+            Self::Rule => "Pull another image, or ask a maintainer of the group that owns the rule.",
+            Self::SignIn => "Run `docker login` with a valid token. An admin can create one.",
             Self::InvalidRequest => "Correct the name of the image: `roadstead registry list` shows the prefixes.",
             Self::Overload => "Pull again later. If it repeats, the operator has to raise the limit or add gateways.",
             Self::Storage => {
@@ -189,6 +228,9 @@ impl Cause {
                 "The times of the steps show what took long. A slow body may also be due to the client's network."
             }
             Self::ClientDiskFull => "Free space on the machine that pulls, for example with `docker system prune`.",
+            Self::ClientPlainHttp => {
+                "Give podman, buildah or skopeo `--tls-verify=false`, or add the server to docker's `insecure-registries`. `roadstead client-config` prints the settings. A server with a certificate needs neither."
+            }
             Self::ClientConnection => {
                 "Run `roadstead doctor` on the machine that pulls: it checks the address and the certificate."
             }

@@ -40,14 +40,15 @@ pub enum Cause {
     GatewayStopped,
     Gateway,
     Slow,
-    /// Only the text that a client printed shows this cause, and the next one.
+    /// Only the text that a client printed shows this cause, and the next ones.
     ClientDiskFull,
     ClientConnection,
+    ClientPlainHttp,
 }
 
 impl Cause {
     /// Each cause with its name in keys, messages and metrics.
-    pub const NAMES: [(Self, &'static str); 17] = [
+    pub const NAMES: [(Self, &'static str); 18] = [
         (Self::UpstreamUnavailable, "upstream_unavailable"),
         (Self::UpstreamTimeout, "upstream_timeout"),
         (Self::UpstreamCredentials, "upstream_credentials"),
@@ -65,6 +66,7 @@ impl Cause {
         (Self::Slow, "slow"),
         (Self::ClientDiskFull, "client_disk_full"),
         (Self::ClientConnection, "client_connection"),
+        (Self::ClientPlainHttp, "client_plain_http"),
     ];
 
     pub fn name(self) -> &'static str {

@@ -25,23 +25,25 @@ enum Symptom {
 }
 
 /// In lower case. The first phrase of each symptom stands for it in the text form.
-const SYMPTOMS: [(Symptom, &[&str]); 10] = [
+const SYMPTOMS: [(Symptom, &[&str]); 11] = [
     (Symptom::OfClient(Cause::ClientDiskFull), &["no space left on device", "disk quota exceeded"]),
     (Symptom::Status(401), &["401 unauthorized", "unauthorized:"]),
     (Symptom::Status(403), &["403 forbidden", "may not be pulled"]),
-    (Symptom::Status(404), &["manifest unknown", ": not found", "404 not found"]),
+    (Symptom::Status(404), &["manifest unknown", "manifest_unknown", ": not found", "404 not found"]),
     (Symptom::Status(429), &["429 too many requests", "toomanyrequests"]),
     (Symptom::Status(502), &["502 bad gateway", "502 (bad gateway)"]),
     (Symptom::Status(503), &["503 service unavailable", "503 (service unavailable)"]),
     (Symptom::Status(504), &["504 gateway timeout", "504 (gateway timeout)", "504 gateway time-out"]),
     (Symptom::BrokenLayer, &["unexpected eof", "retrying in", "connection reset", "failed to copy", "stream error"]),
+    (Symptom::OfClient(Cause::ClientPlainHttp), &["http response to https client"]),
     (
         Symptom::OfClient(Cause::ClientConnection),
         &[
             "/v2/: connection refused",
             "connection refused",
             "x509:",
-            "http response to https client",
+            "dial tcp",
+            "while waiting for connection",
             "no such host",
             "no route to host",
         ],
@@ -49,9 +51,12 @@ const SYMPTOMS: [(Symptom, &[&str]); 10] = [
 ];
 
 /// In lower case: what the errors of clients have, and those of other programs rarely.
-const CLIENT_PHRASES: [&str; 7] = [
+const CLIENT_PHRASES: [&str; 10] = [
     "error response from daemon",
     "error pulling",
+    "failed to solve",
+    "error building image",
+    "creating build container",
     "unexpected http status",
     "failed to copy:",
     "/v2/",
@@ -97,15 +102,19 @@ fn images_in_line(line: &str) -> Vec<String> {
         let tag = tag.rsplit(' ').next().filter(|tag| !tag.contains(':'));
         return vec![format!("{}{}", name.trim(), tag.map(|tag| format!(":{tag}")).unwrap_or_default())];
     }
-    let is_separator = |char: char| char.is_whitespace() || "\"'`(),;[]<>\\".contains(char);
+    let is_separator = |char: char| char.is_whitespace() || char.is_control() || "\"'`(),;[]<>\\".contains(char);
     let words = line.split(is_separator).map(|word| word.trim_end_matches([':', '.'])).filter(|word| !word.is_empty());
     let words: Vec<&str> = ["", ""].into_iter().chain(words).collect();
     let image = |words: &[&str]| match *words {
         [_, _, word] if let Some(name) = word.strip_prefix("docker://") => Some(name.to_owned()),
         [_, _, word] if word.contains("://") => image_in_url(word),
         [_, _, word] if has_prefix(word) => Some(word.to_owned()),
+        // A step of a build, such as `Step 1/4 : FROM alpine`.
+        [step, "FROM", word] if step.contains('/') => Some(word.to_owned()),
+        ["FROM", option, word] if option.starts_with("--platform") => Some(word.to_owned()),
         [_, "image" | "manifest" | "reference", word]
-        | ["manifest", "for", word]
+        | ["manifest" | "metadata", "for", word]
+        | ["to", "solve", word]
         | ["docker" | "podman", "pull", word] => word.contains([':', '/']).then(|| word.to_owned()),
         _ => None,
     };
@@ -164,7 +173,9 @@ fn last_failed_pull(text: &str) -> Option<String> {
     for line in text.lines() {
         let images = last(images_in_line(line).into_iter().filter_map(|name| name.parse::<ImageReference>().ok()));
         let has_id = request_ids_in(line).next().is_some();
-        let is_error = has_id || (has_symptom(line) && (!images.is_empty() || is_from_client(line)));
+        // `docker build` prints this error without a prefix. BuildKit repeats it below the line that has the image.
+        let is_limit = !pulling.is_empty() && line.contains("toomanyrequests:");
+        let is_error = has_id || is_limit || (has_symptom(line) && (!images.is_empty() || is_from_client(line)));
         if !is_error {
             if !images.is_empty() {
                 [pulling, retrying] = [line, ""];
@@ -237,6 +248,16 @@ impl SearchTerms {
     /// Terms that fit all stories of one repository and, if given, tag.
     pub fn of_image(image: ImageReference) -> Self {
         Self { images: vec![image], ..Self::default() }
+    }
+
+    /// The images alone, if the error may come from another registry. After a mirror fails, a client goes on to the next registry,
+    /// and prints only the error of that one. A request id or a prefix shows that the error is Roadstead's own.
+    pub fn at_mirror(&self) -> Option<Self> {
+        let may_be_foreign = self.request_ids.is_empty()
+            && self.images.iter().all(|image| image.registry.is_none())
+            && matches!(self.cause_at_client(), None | Some(Cause::ClientConnection));
+        (may_be_foreign && !self.images.is_empty() && !self.symptoms.is_empty())
+            .then(|| Self { images: self.images.clone(), ..Self::default() })
     }
 
     pub fn is_empty(&self) -> bool {

@@ -142,10 +142,46 @@ fn a_story_that_fits_may_be_of_another_pull() {
 fn a_client_that_got_an_answer_has_reached_the_gateway() {
     for (text, cause) in [
         ("Get c/v2/: connect: connection refused", Some(Cause::ClientConnection)),
+        ("Get c/v2/: http: server gave HTTP response to HTTPS client", Some(Cause::ClientPlainHttp)),
         ("Retrying in 1 second\nGet c/v2/: connect: connection refused", None),
         ("Retrying in 1 second\nno space left on device", Some(Cause::ClientDiskFull)),
     ] {
         assert_eq!(SearchTerms::of(text).cause_at_client(), cause, "{text}");
+    }
+}
+
+#[test]
+fn the_log_of_a_build_names_the_base_image_that_failed() {
+    let limit = "toomanyrequests: You have reached your pull rate limit.";
+    for (lines, expected) in [
+        (&["Step 1/4 : FROM a:1 AS build", "Step 3/4 : FROM b", limit][..], "(image b) 429 too many requests"),
+        (
+            &["Step 1/2 : FROM --platform=linux/arm64 b:2", "received unexpected HTTP status: 502 Bad Gateway"],
+            "(image b:2) 502 bad gateway",
+        ),
+        (
+            &[
+                "[internal] load metadata for docker.io/library/a:1",
+                "ERROR: failed to solve: b:2: failed with status code [manifests 2]: 429 Too Many Requests",
+                limit,
+            ],
+            "(image b:2) 429 too many requests",
+        ),
+        (
+            &["[2/2] STEP 1/3: FROM b:2", "Error: creating build container: 503 Service Unavailable"],
+            "(image b:2) 503 service unavailable",
+        ),
+        (
+            &[
+                "Retrieving image manifest a:1",
+                "Retrieving image manifest b:2\u{1b}[0m",
+                "error building image: MANIFEST_UNKNOWN",
+            ],
+            "(image b:2) manifest unknown",
+        ),
+        (&["SELECT name FROM users", "ERROR: failed to solve: process did not complete successfully"], ""),
+    ] {
+        assert_eq!(terms_of(lines).to_string().trim(), expected, "{lines:?}");
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn text(explained: &Explanation, names: &Names) -> String {
             time(&failure.at),
             cell(&failure.request_id),
             cell(&failure.gateway),
-            why::steps(&failure.steps),
+            why::outline(failure),
         );
     }
     // A refusal applies to every client.
@@ -277,9 +277,9 @@ mod tests {
         explained["last_failure"] = json!({
             "at": "2030-01-02T03:04:05.000Z", "request_id": "ci-4711", "gateway": "gw-1", "status": 504,
             "operation": "manifest", "failed": true, "cause": "upstream_timeout", "summary": "",
-            "steps": [{"after_ms": 12, "text": "The client gets 504."}],
+            "steps": [], "outline": [{"after_ms": 12, "fact": "The client gets 504", "reasons": []}],
         });
-        let expected = "2030-01-02 03:04:05 (request ci-4711 at gateway gw-1):\n      12 ms  The client gets 504.\n";
+        let expected = "2030-01-02 03:04:05 (request ci-4711 at gateway gw-1):\n    12 ms   The client gets 504\n";
         contains(&text(&explained), &[expected]);
     }
 

@@ -4,4 +4,5 @@ pub(crate) mod activity;
 pub(crate) mod cluster;
 pub(crate) mod explain;
 pub(crate) mod recent_pulls;
+mod story_outline;
 pub(crate) mod why;

@@ -19,6 +19,7 @@ use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{self, ANONYMOUS, Cause};
 use roadstead_proto::time::Timestamp;
 
+use super::story_outline::outline;
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -27,6 +28,9 @@ use crate::router::{AnonymousCall, Route};
 const STORIES_DEFAULT: usize = 20;
 /// Searches without a token run one at a time, with this pause. Each reads all stories.
 const ANONYMOUS_SEARCH_PAUSE: Duration = Duration::from_millis(200);
+/// A failure at the mirror explains the error of another registry only if it is this recent.
+const MIRROR_FAILURE_AGE: Duration = Duration::from_secs(3600);
+const WENT_ON: &str = " The client printed another error: after a mirror fails, it goes on to the next registry and reports only that one.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::WHY, why).or_anonymous(why_without_token)]
@@ -61,8 +65,7 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
     let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
-    let (found, is_complete) = search(&call, query.clone()).await;
-    Reply::json(&answer(&query.terms, found, is_complete, Some(&call.caller)))
+    Reply::json(&find_cause(query, Some(&call.caller), |query| search(&call, query)).await)
 }
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
@@ -70,8 +73,26 @@ async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply
     if !query.terms.is_specific() && query.terms.cause_at_client().is_none() && !query.terms.is_unauthorized() {
         return Err(ApiError::Unauthorized);
     }
-    let (found, is_complete) = search_anonymous(&call, query.clone()).await;
-    Reply::json(&answer(&query.terms, found, is_complete, None))
+    Reply::json(&find_cause(query, None, |query| search_anonymous(&call, query)).await)
+}
+
+/// Looks for a story that ended as the text says. Without a recent one, looks for a recent failure of the same image.
+async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
+    query: StoryQuery,
+    caller: Option<&AuthenticatedPrincipal>,
+    search: impl Fn(StoryQuery) -> F,
+) -> Why {
+    let (found, is_complete) = search(query.clone()).await;
+    let since = query.now.before(MIRROR_FAILURE_AGE);
+    if let Some(terms) = query.terms.at_mirror().filter(|_| found.stories.iter().all(|story| story.at < since)) {
+        let recent = StoryQuery { terms: terms.clone(), last_failures_since: Some(since), ..query.clone() };
+        let (found, is_complete) = search(recent).await;
+        if !found.stories.is_empty() {
+            let why = answer(&terms, found, is_complete, caller);
+            return Why { is_certain: false, advice: why.advice + WENT_ON, ..why };
+        }
+    }
+    answer(&query.terms, found, is_complete, caller)
 }
 
 async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStories, bool) {
@@ -97,6 +118,9 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
     let at_client = terms.cause_at_client().filter(|_| !is_named);
     let (cause, summary) = match (at_client, stories.first()) {
         (Some(cause @ Cause::ClientDiskFull), _) => (Some(cause), "The disk of the machine that pulls is full."),
+        (Some(cause @ Cause::ClientPlainHttp), _) => {
+            (Some(cause), "The client expects HTTPS, but the server speaks plain HTTP.")
+        }
         (Some(cause), _) => (Some(cause), "The client does not reach the server that it names, or does not trust it."),
         (None, Some(story)) => (Some(story.cause), &*story.summary),
         (None, None) if terms.is_unauthorized() => (Some(Cause::SignIn), "The client has sent no valid token."),
@@ -113,9 +137,10 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
         requests: count.requests,
         first_at: count.first_at.into(),
     };
+    let registry = stories.first().and_then(|story| story.registry).map(|id| id.0);
     Why {
         cause,
-        advice: cause.map_or(without_cause, |cause| cause.advice(&summary)).to_owned(),
+        advice: cause.map_or_else(|| without_cause.to_owned(), |cause| cause.advice(&summary, registry)),
         summary,
         is_certain,
         is_complete,
@@ -125,15 +150,18 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
 }
 
 /// A story as a caller may see it.
-pub(super) fn shown(story: story::Story, caller: Option<&AuthenticatedPrincipal>) -> Story {
+pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrincipal>) -> Story {
     let sees_names = caller.is_none_or(|caller| caller.role > Role::Reader || account(caller) == story.account);
-    let sees_details = caller.is_some_and(|caller| caller.role == Role::Admin);
+    if caller.is_none_or(|caller| caller.role != Role::Admin) {
+        story.steps.iter_mut().for_each(|step| step.detail = None);
+    }
     let step = |step: story::Step| Step {
         after_ms: u64::try_from(step.after.as_millis()).ok(),
-        detail: step.detail.clone().filter(|_| sees_details),
+        detail: step.detail.clone(),
         ..Step::foreseen(step)
     };
     Story {
+        outline: outline(&story),
         at: story.at.into(),
         request_id: story.request_id,
         gateway: story.gateway,

@@ -61,7 +61,7 @@ async fn a_story_continues_the_steps_that_were_explained() {
     let answer = office.world.get(&manifest("a/b", "1")).await;
     let story = office.maintainer().story(id(&answer)).await;
     let expected = [
-        "The pull is allowed, from these upstreams in order: `first`, `second`.",
+        "2 upstreams may answer: first `first`, then `second`.",
         "It is not in the cache.",
         "Upstream `first` is asked.",
         "Upstream `first` does not have it.",
@@ -72,6 +72,33 @@ async fn a_story_continues_the_steps_that_were_explained() {
     assert_eq!(texts(&story), expected);
     assert_eq!(texts(&explained), expected[..3]);
     assert_eq!((&story["summary"], &story["status"]), (&expected[5].into(), &502.into()));
+    let stages: Vec<_> =
+        story["outline"].as_array().unwrap().iter().map(|one| [&one["fact"], &one["reasons"]]).collect();
+    let outline = json!([
+        ["The client may use the registry", ["It needs no token for that."]],
+        ["2 upstreams may answer", ["First `first`, then `second`."]],
+        ["It is not in the cache", ["No earlier pull has stored it, or it was deleted since."]],
+        ["Upstream `second` fails", ["Responded with 500 Internal Server Error.", expected[3]]],
+        ["The client gets 502 Bad Gateway", ["Not 404: the image may exist."]],
+    ]);
+    assert_eq!(json!(stages), outline);
+    let advice = office.reader().why(id(&answer)).await["advice"].to_string();
+    assert!(advice.contains("`roadstead upstream test second`"), "{advice}");
+}
+
+#[tokio::test]
+async fn a_recent_failure_at_the_mirror_explains_the_error_of_the_next_registry() {
+    let office = ManagementWorld::open().await;
+    office.reader().story(id(&office.world.get(&manifest("library/a", "1")).await)).await;
+    let error = |image: &str| format!("failed to pull image {image}: Get https://next.example/v2/: no such host");
+
+    let why = office.reader().why(&error("a:1")).await;
+    assert_eq!((&why["cause"], &why["is_certain"]), (&"not_found".into(), &false.into()));
+    for other in ["a:2", "cache.example/virtual_registries/container/1/library/a:1"] {
+        assert_eq!(office.reader().why(&error(other)).await["cause"], "client_connection", "{other}");
+    }
+    office.world.clock.set(office.world.clock.right_time().after(Duration::from_secs(3601)));
+    assert_eq!(office.reader().why(&error("a:1")).await["cause"], "client_connection");
 }
 
 #[tokio::test]
@@ -272,6 +299,7 @@ async fn each_role_reads_its_part_of_a_story() {
     let seen = async |client: ApiClient<'_>, answer| {
         let story = client.story(id(answer)).await;
         let has_detail = story["steps"].as_array().unwrap().iter().any(|step| !step["detail"].is_null());
+        assert_eq!(story["outline"].to_string().contains("onnection failed"), has_detail, "{story}");
         (story["principal"].clone(), story["client"].clone(), has_detail)
     };
     let named = |name: &str| (json!(format!("token:{name}")), json!("127.0.0.1"), false);

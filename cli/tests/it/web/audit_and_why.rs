@@ -1,0 +1,36 @@
+//! The audit log, and the page that explains a failed pull.
+
+use roadstead_testkit::eventually;
+
+use super::Visitor;
+use crate::world::{TAG, World};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let visitor = Visitor::named(&world, &roadstead, "@formula", "maintainer").await;
+    world.pull(&roadstead, TAG).await;
+    world.get(&roadstead, "manifests/gone").await;
+    let csv = async |query: &str| visitor.open(&format!("/ui/audit/csv?{query}")).await.html;
+    eventually("both pulls are recorded", async || csv("image=demo").await.lines().count() == 3).await;
+
+    let page = visitor.open("/ui/audit?image=demo").await;
+    assert_eq!(page.headline(), "1 pull and 1 failed pull of “demo” in the last 7 days.");
+    assert!(page.html.contains("/ui/audit/csv?image=demo"));
+    assert_eq!(visitor.open("/ui/audit?failed=true&days=1").await.headline(), "1 failed pull in the last 24 hours.");
+    let changes = csv("kind=change").await;
+    assert!(changes.contains(r#""'@formula","signed in""#) && !changes.contains("pulled"), "{changes}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_address_of_an_explanation_can_be_shared_and_has_no_secret_of_the_log() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let error = r#"pinging container registry c: Get "https://c/v2/": http: server gave HTTP response to HTTPS client"#;
+    let log = format!("PASSWORD=hunter2\n{error}\n{}", "Cleaning up\n".repeat(500));
+    let address = Visitor::admin(&world, &roadstead).await.send("/ui/why", &[("text", &log)]).await.location;
+    assert!(!address.contains("hunter2"), "{address}");
+    let colleague = Visitor::with_role(&world, &roadstead, "reader").await;
+    assert_eq!(colleague.open(&address).await.headline(), "The pull failed because the client refuses plain HTTP.");
+}

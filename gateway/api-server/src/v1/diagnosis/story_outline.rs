@@ -1,0 +1,80 @@
+//! Condenses the steps of a story to a few stages, each with a fact and its reasons (pure).
+
+use roadstead_api::Stage;
+use roadstead_base::telemetry::steps::{self, Topic};
+use roadstead_proto::records::story::{Step, Story};
+
+/// The stages in the order of their results. `story` must have no details that the caller may not read.
+pub(super) fn outline(story: &Story) -> Vec<Stage> {
+    let about = |topic| story.steps.iter().filter(|step| steps::topic(step) == topic).collect::<Vec<_>>();
+    let topics = [Topic::Access, Topic::Routing, Topic::Cache, Topic::Fetch, Topic::Response];
+    let mut results: Vec<_> =
+        topics.into_iter().filter_map(|topic| Some((topic, result(story, topic, &about(topic))?))).collect();
+    results.sort_by_key(|(_, result)| story.steps.iter().rposition(|step| step == *result));
+    // Only a request that has access reaches the rules.
+    let has_access = about(Topic::Access).is_empty() && !about(Topic::Routing).is_empty();
+    let stages = results.into_iter().map(|(topic, result)| stage(story, result, &about(topic)));
+    has_access.then(|| access(story)).into_iter().chain(stages).collect()
+}
+
+fn access(story: &Story) -> Stage {
+    let reason = if story.has_token() { "Its token is valid." } else { "It needs no token for that." };
+    let fact = "The client may use the registry".to_owned();
+    Stage { after_ms: 0, fact, reasons: vec![reason.to_owned()], cause: None }
+}
+
+/// The step that stands for all steps of a topic.
+fn result<'a>(story: &Story, topic: Topic, all: &[&'a Step]) -> Option<&'a Step> {
+    let usual = if topic == Topic::Fetch { all.last() } else { all.first() };
+    all.iter().rfind(|step| step.text == story.summary).or(usual).copied()
+}
+
+fn stage(story: &Story, result: &Step, all: &[&Step]) -> Stage {
+    let text = result.text.as_str();
+    let end = [": ", "; ", ". "].into_iter().filter_map(|separator| text.find(separator)).min();
+    let (fact, rest) = end.map_or((text, None), |end| (&text[..end], Some(&text[end + 2..])));
+    let mut reasons: Vec<String> = rest.into_iter().chain(new_detail(result)).map(sentence).collect();
+    let repeats_result = |step: &Step| step.text.ends_with(rest.unwrap_or(text));
+    for step in all.iter().filter(|step| !steps::is_asked(step) && !repeats_result(step)) {
+        for reason in [step.text.as_str()].into_iter().chain(new_detail(step)).map(sentence) {
+            if !reasons.contains(&reason) {
+                reasons.push(reason);
+            }
+        }
+    }
+    if reasons.is_empty() {
+        reasons.extend(usual_reason(story, result).map(str::to_owned));
+    }
+    Stage {
+        after_ms: u64::try_from(result.after.as_millis()).unwrap_or(u64::MAX),
+        fact: fact.trim_end_matches('.').to_owned(),
+        reasons,
+        cause: result.cause.map(Into::into),
+    }
+}
+
+/// A detail often only repeats its step, with another form of its first word.
+fn new_detail(step: &Step) -> Option<&str> {
+    step.detail
+        .as_deref()
+        .filter(|detail| !step.text.contains(detail.split_once(' ').map_or(*detail, |(_, rest)| rest)))
+}
+
+fn usual_reason(story: &Story, step: &Step) -> Option<&'static str> {
+    match (steps::topic(step), story.status) {
+        _ if step.text == steps::not_cached().text => Some("No earlier pull has stored it, or it was deleted since."),
+        (Topic::Response, 429 | 500..) => Some("Not 404: the image may exist."),
+        (Topic::Response, 400..) => Some("A client that uses Roadstead as a mirror then tries its next registry."),
+        _ => None,
+    }
+}
+
+fn sentence(text: &str) -> String {
+    // The name of an image keeps its case.
+    let is_word = text.split(' ').next().is_some_and(|word| word.chars().all(char::is_alphabetic));
+    let mut text = text.to_owned();
+    if let Some(first) = text.get_mut(..1).filter(|_| is_word) {
+        first.make_ascii_uppercase();
+    }
+    if text.ends_with(['.', '?', '…']) { text } else { text + "." }
+}
