@@ -1,5 +1,5 @@
 # A cluster on one machine: three nodes, two gateways, a bucket and a load balancer. `docker compose up` creates it, or starts it again.
-# docs/operators/containers.md describes how to use it.
+# docs/running/containers.md describes how to use it.
 name: roadstead
 
 x-roadstead: &roadstead

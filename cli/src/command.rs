@@ -153,6 +153,10 @@ fn omits_the_command(first: Option<&OsString>) -> bool {
 }
 
 #[cfg(test)]
+#[path = "command_reference_tests.rs"]
+mod reference;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -1,4 +1,4 @@
-# Values of the Roadstead chart. docs/operators/kubernetes.md describes the installation.
+# Values of the Roadstead chart. docs/running/helm.md describes the installation.
 
 # Replace `roadstead` in the names of objects, or the whole beginning of these names. Neither can be changed after the installation.
 nameOverride: ""

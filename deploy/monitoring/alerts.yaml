@@ -8,7 +8,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          runbook: docs/operators/runbook.md#roadsteaddown
+          runbook: docs/fixing/runbook.md#roadsteaddown
       - alert: RoadsteadNoLeader
         expr: roadstead_node_has_leader == 0
         for: 1m
@@ -16,7 +16,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} knows no leader"
           description: If this applies to most nodes, pulls work, but configuration changes and new tokens fail.
-          runbook: docs/operators/runbook.md#roadsteadnoleader
+          runbook: docs/fixing/runbook.md#roadsteadnoleader
       - alert: RoadsteadNodeMissing
         # By the labels that tell clusters apart.
         expr: sum by (cluster, namespace, job) (roadstead_node_ready) < max by (cluster, namespace, job) (roadstead_node_voters)
@@ -25,21 +25,21 @@ groups:
         annotations:
           summary: "Only {{ $value }} nodes are ready"
           description: Start or replace the missing node. A cluster of three tolerates the loss of one node.
-          runbook: docs/operators/runbook.md#roadsteadnodemissing
+          runbook: docs/fixing/runbook.md#roadsteadnodemissing
       - alert: RoadsteadElections
         expr: changes(roadstead_node_term[30m]) > 3
         labels: { severity: warning }
         annotations:
           summary: The leader of the cluster changes often
           description: Check the network between the nodes, and the duration of fsync on their disks.
-          runbook: docs/operators/runbook.md#roadsteadelections
+          runbook: docs/fixing/runbook.md#roadsteadelections
       - alert: RoadsteadWithoutMetadata
         expr: roadstead_fleet_present == 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Gateway {{ $labels.instance }} does not reach the metadata"
-          runbook: docs/operators/runbook.md#roadsteadwithoutmetadata
+          runbook: docs/fixing/runbook.md#roadsteadwithoutmetadata
       - alert: RoadsteadBypassed
         expr: sum by (cluster, namespace, group, registry) (rate(roadstead_mirror_requests_refused_total{ns="docker.io"}[15m])) > 0
         for: 15m
@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "Clients of registry {{ $labels.group }}/{{ $labels.registry }} pull from Docker Hub past the cache"
           description: No upstream stands for docker.io. Mark its mirror with `roadstead upstream update NAME --stands-for docker.io`.
-          runbook: docs/operators/runbook.md#roadsteadbypassed
+          runbook: docs/fixing/runbook.md#roadsteadbypassed
       - alert: RoadsteadPullsFail
         # A body that breaks off has status 200.
         expr: >-
@@ -57,7 +57,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value | humanizePercentage }} of the pulls fail"
-          runbook: docs/operators/runbook.md#roadsteadpullsfail
+          runbook: docs/fixing/runbook.md#roadsteadpullsfail
       - alert: RoadsteadUpstreamFails
         # 2 is open, and 1 is open except for a probe.
         expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_breaker) > 0
@@ -66,7 +66,7 @@ groups:
         annotations:
           summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} fails"
           description: Cached images are served. Images that are not cached cannot be pulled.
-          runbook: docs/operators/runbook.md#roadsteadupstreamfails
+          runbook: docs/fixing/runbook.md#roadsteadupstreamfails
       - alert: RoadsteadUpstreamSlow
         # The second condition ignores an upstream with a few slow requests and no others.
         expr: >-
@@ -76,27 +76,27 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Half of the requests to upstream {{ $labels.group }}/{{ $labels.upstream }} wait {{ $value | humanizeDuration }} or longer"
-          runbook: docs/operators/runbook.md#roadsteadupstreamslow
+          runbook: docs/fixing/runbook.md#roadsteadupstreamslow
       - alert: RoadsteadCredentialsRefused
         expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_credentials_refused) == 1
         labels: { severity: warning }
         annotations:
           summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} refuses its stored credentials"
-          runbook: docs/operators/runbook.md#roadsteadcredentialsrefused
+          runbook: docs/fixing/runbook.md#roadsteadcredentialsrefused
       - alert: RoadsteadCredentialsNotRenewed
         expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_renewal_failing) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} gets no new password from its cloud or its file"
-          runbook: docs/operators/runbook.md#roadsteadcredentialsnotrenewed
+          runbook: docs/fixing/runbook.md#roadsteadcredentialsnotrenewed
       - alert: RoadsteadRateLimit
         expr: roadstead_upstream_rate_remaining < 0.1 * roadstead_upstream_rate_limit
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} accepts {{ $value }} more requests"
-          runbook: docs/operators/runbook.md#roadsteadratelimit
+          runbook: docs/fixing/runbook.md#roadsteadratelimit
       - alert: RoadsteadClockWrong
         expr: roadstead_wrong_clocks > 0
         for: 5m
@@ -104,14 +104,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sees a clock that differs from the others"
           description: Its log names the machine. Cleanups may wait until the clock is right.
-          runbook: docs/operators/runbook.md#roadsteadclockwrong
+          runbook: docs/fixing/runbook.md#roadsteadclockwrong
       - alert: RoadsteadStorageFull
         expr: sum without (state) (roadstead_store_bytes) > 0.95 * roadstead_store_limit_bytes
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: Nothing more is stored, because the storage is full
-          runbook: docs/operators/runbook.md#roadsteadstoragefull
+          runbook: docs/fixing/runbook.md#roadsteadstoragefull
       - alert: RoadsteadStoreOfOtherCluster
         expr: roadstead_store_other_owner == 1
         for: 1m
@@ -119,14 +119,14 @@ groups:
         annotations:
           summary: "Gateway {{ $labels.instance }} caches nothing, because its object store belongs to another cluster"
           description: Restore the backup of that cluster, or run `roadstead cache take-over` if it is gone for good.
-          runbook: docs/operators/runbook.md#roadsteadstoreofothercluster
+          runbook: docs/fixing/runbook.md#roadsteadstoreofothercluster
       - alert: RoadsteadBackupOld
         expr: roadstead_backup_age_seconds > 2 * roadstead_backup_interval_seconds + 600
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Gateway {{ $labels.instance }} has seen no backup of the metadata for {{ $value | humanizeDuration }}"
-          runbook: docs/operators/runbook.md#roadsteadbackupold
+          runbook: docs/fixing/runbook.md#roadsteadbackupold
       - alert: RoadsteadOpenFiles
         # Other programs have metrics with the same names.
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) roadstead_build_info
@@ -134,24 +134,24 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
-          runbook: docs/operators/runbook.md#roadsteadopenfiles
+          runbook: docs/fixing/runbook.md#roadsteadopenfiles
       - alert: RoadsteadAuditDropped
         expr: increase(roadstead_audit_dropped_total[15m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "Gateway {{ $labels.instance }} drops audit records ({{ $labels.reason }})"
-          runbook: docs/operators/runbook.md#roadsteadauditdropped
+          runbook: docs/fixing/runbook.md#roadsteadauditdropped
       - alert: RoadsteadCertificateExpires
         expr: roadstead_certificate_days_left < 21
         labels: { severity: warning }
         annotations:
           summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value }} days"
           description: It may be an intermediate certificate or an authority in the same file. Replace the file; a restart is not needed.
-          runbook: docs/operators/runbook.md#roadsteadcertificateexpires
+          runbook: docs/fixing/runbook.md#roadsteadcertificateexpires
       - alert: RoadsteadTokenExpires
         expr: min without (instance, pod) (roadstead_token_days_left) < 21
         labels: { severity: warning }
         annotations:
           summary: "The token {{ $labels.token }} of group {{ $labels.group }} expires in {{ $value }} days"
           description: Give its clients a new token, then revoke this one.
-          runbook: docs/operators/runbook.md#roadsteadtokenexpires
+          runbook: docs/fixing/runbook.md#roadsteadtokenexpires

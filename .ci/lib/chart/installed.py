@@ -13,7 +13,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from releases import CHART, PAGE, merged
+from releases import CHART, PAGES, merged
 
 KUBERNETES_DIR = Path(os.environ["KUBERNETES_DIR"])
 PROGRAMS = Path(os.environ["ROADSTEAD_BIN"]).parent
@@ -124,7 +124,7 @@ class Release:
 
     def follow_page(self, name, **variables):
         """Runs the commands of the page after `<!-- commands: NAME -->`, and returns their output."""
-        commands = re.search(rf"(?s)<!-- commands: {name} -->\n```console\n(.*?)```", PAGE)[1]
+        commands = re.search(rf"(?s)<!-- commands: {name} -->\n```console\n(.*?)```", PAGES)[1]
         (self.directory / "values.yaml").write_text(json.dumps(self.values))
         script = re.sub(r"(?m)^\$ ", "", commands).replace("deploy/helm", str(CHART))
         environment = os.environ | {"PATH": f"{PROGRAMS}:{os.environ['PATH']}"} | variables

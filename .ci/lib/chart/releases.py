@@ -9,7 +9,7 @@ import yaml
 
 REPOSITORY = Path(__file__).parents[3]
 CHART = REPOSITORY / "deploy/helm"
-PAGE = (REPOSITORY / "docs/operators/kubernetes.md").read_text()
+PAGES = "".join((REPOSITORY / page).read_text() for page in ("docs/running/helm.md", "docs/running/regions.md", "docs/guides/kubernetes-nodes.md"))
 
 BUCKET = {"config": {"storage": {"s3": {"bucket": "images"}}}}
 SHARED_DIRECTORY = {"sharedDirectoryClaim": "blobs"}
@@ -17,7 +17,7 @@ SHARED_DIRECTORY = {"sharedDirectoryClaim": "blobs"}
 
 def documented(name):
     """The values in the block of the page after `<!-- values: NAME -->`."""
-    return yaml.safe_load(re.search(rf"(?s)<!-- values: {name} -->\n```yaml\n(.*?)```", PAGE)[1])
+    return yaml.safe_load(re.search(rf"(?s)<!-- values: {name} -->\n```yaml\n(.*?)```", PAGES)[1])
 
 
 def merged(values, other):

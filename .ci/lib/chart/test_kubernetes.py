@@ -5,7 +5,7 @@ import os
 import re
 
 from installed import BUCKET, KUBERNETES_DIR, MACHINE, UPSTREAM, Release, bucket_and_upstream, loop_of_pulls, pull, run, wait_until
-from releases import PAGE, documented, merged
+from releases import PAGES, documented, merged
 
 ONE_NODE = {"nodes": {"replicas": 1}}
 
@@ -161,7 +161,7 @@ def test_a_second_release_joins_as_a_region_with_a_learner(directory):
     with bucket_and_upstream(directory) as upstream, Release(directory, first) as eu, Release(directory, second, "us") as us:
         install(eu, 1)
         assert pull(eu.url(), token := create_token(eu)) is None
-        names, jq = re.search(r"get secret ([\w -]+) -o json \|\s+jq '(.*?)'", PAGE).groups()
+        names, jq = re.search(r"get secret ([\w -]+) -o json \|\s+jq '(.*?)'", PAGES).groups()
         us.kubectl("create", "--filename", "-", input=run("jq", jq, input=eu.kubectl("get", "secret", *names.split(), "-o", "json")).stdout)
         install(us, 101)
         assert {node["node"]: node["voter"] for node in eu.status()["nodes"]} == {1: True, 101: False}

@@ -9,7 +9,7 @@ import tomllib
 import helm_python as helm
 import kubernetes_validate
 import yaml
-from releases import BUCKET, CHART, PAGE, REPOSITORY, SHARED_DIRECTORY
+from releases import BUCKET, CHART, PAGES, REPOSITORY, SHARED_DIRECTORY
 from releases import containers, documented, gateway_toml, merged, of_kind, pod_templates, render
 
 # The oldest supported version and the newest one with schemas.
@@ -311,7 +311,7 @@ def test_sizes_are_those_of_the_program(directory):
 
 def test_the_examples_of_the_documentation_are_valid(_):
     # Other tests use the examples that have a marker.
-    examples = re.findall(r"(?s)\n\n```yaml\n(.*?)```", PAGE)
+    examples = re.findall(r"(?s)\n\n```yaml\n(.*?)```", PAGES)
     assert len(examples) == 2
     for example in map(yaml.safe_load, examples):
         if "kind" in example:

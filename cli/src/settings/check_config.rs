@@ -27,7 +27,7 @@ impl fmt::Display for Settings {
     }
 }
 
-/// Deviations from the hardening checklist (docs/operators/hardening.md). A listener that only this machine reaches
+/// Deviations from the hardening checklist (docs/running/security.md). A listener that only this machine reaches
 /// is not exposed to the network.
 fn deviations(settings: &Settings) -> Vec<String> {
     let PullOptions { listen, admin_listen, trusted_proxies, anonymous_pull, .. } = &settings.options;

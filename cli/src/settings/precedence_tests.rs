@@ -130,3 +130,61 @@ fn errors_of_the_file_have_a_line_number_and_not_its_content() {
         assert!(!message.contains("hunter2"), "{message}");
     }
 }
+
+/// Generates `docs/reference/configuration.md` from the options of the three roles.
+mod reference {
+    use std::collections::BTreeMap;
+
+    use clap::{Args, Command};
+    use roadstead_testkit::documentation::{assert_generated, row};
+
+    use super::{GATEWAY, NODE, SERVE, flatten, uncommented, variable};
+    use crate::gateway::GatewayOptions;
+    use crate::node::NodeOptions;
+    use crate::settings::PullOptions;
+
+    const INTRODUCTION: &str = "# Configuration
+
+Each setting is a key in the TOML file of `--config`, a flag, and an environment variable. A flag overrides the variable, and the variable
+overrides the key. An unknown key is an error. `--check-config` validates the settings and prints them.
+[`deploy/config`](../../deploy/config) has a commented file for each role.
+
+Two secrets can be passed as variables in place of their files: `ROADSTEAD_ADMIN_TOKEN` and `ROADSTEAD_SECRET_KEY`.
+";
+
+    /// The options of a role. Its example file has the tables of the keys; another test compares that file with the options.
+    fn rows<T: Args>(example: &str) -> Vec<String> {
+        let mut keys = BTreeMap::new();
+        flatten(&uncommented(example), &[], &mut keys);
+        let command = T::augment_args_for_update(Command::new("test"));
+        let rows = command.get_arguments().filter_map(|argument| {
+            let (line, _) = keys.get(&argument.get_id().as_str().replace('-', "_"))?;
+            let key = format!("`{}`", line.split_once(" = ").unwrap().0);
+            let others = format!("`--{}` `{}`", argument.get_long().unwrap(), variable(argument).unwrap());
+            Some(row(&[&key, &argument.get_help().unwrap().to_string(), &others]))
+        });
+        rows.collect()
+    }
+
+    #[test]
+    fn the_reference_pages_are_current() {
+        let common = rows::<PullOptions>(SERVE);
+        let mut of_gateways = rows::<GatewayOptions>(GATEWAY);
+        of_gateways.retain(|row| !common.contains(row));
+        let mut page = INTRODUCTION.to_owned();
+        for (title, rows) in
+            [("`serve` and `gateway`", common), ("Only `gateway`", of_gateways), ("`node`", rows::<NodeOptions>(NODE))]
+        {
+            page += &format!("\n## {title}\n\n| Key | Meaning | Flag and variable |\n|---|---|---|\n{}", rows.concat());
+        }
+        // Lists of tables have no flags, and so no help texts.
+        for (table, end, about) in [
+            ("[[upstream]]", "\n[[upstream]]", "An upstream for the first start, or for `roadstead apply`."),
+            ("[[upstream_connection]]", "\n# Blobs are stored", "TLS and HTTP settings for one host."),
+        ] {
+            let keys = SERVE.split_once(&format!("{table}\n")).unwrap().1.split_once(end).unwrap().0;
+            page += &format!("\n## `{table}`\n\n{about}\n\n```toml\n{table}\n{keys}```\n");
+        }
+        assert_generated("reference/configuration", &page);
+    }
+}

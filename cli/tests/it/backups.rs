@@ -66,7 +66,7 @@ async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
     world.upstream.stop().await;
     std::fs::create_dir(world.path("roadstead-data")).unwrap();
     std::fs::rename(world.data("blobs"), world.path("roadstead-data/blobs")).unwrap();
-    let documented = page("operators/backups").block_after("<!-- commands: serve -->").commands().remove(0);
+    let documented = page("running/backup-and-upgrade").block_after("<!-- commands: serve -->").commands().remove(0);
     let words = documented.split(' ').skip(1).chain(["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]);
     let restore = || command(&world.path(""), &words.clone().collect::<Vec<_>>());
 
@@ -149,7 +149,7 @@ async fn a_cluster_that_has_lost_all_nodes_is_restored_by_the_file_of_a_gateway(
     world.write("key", roadstead_testkit::cluster::SECRET_KEY);
     world.write("gateway.toml", "[cluster]\nshared_directory = 'blobs'\nsecret_key_file = 'key'");
     let documented =
-        page("operators/backups").block_after("<!-- commands: cluster -->").with("127.0.0.1:7000", &address);
+        page("running/backup-and-upgrade").block_after("<!-- commands: cluster -->").with("127.0.0.1:7000", &address);
     let documented = documented.commands().remove(0);
     let restore = || command(&world.path(""), &documented.split(' ').skip(1).collect::<Vec<_>>());
     let (has_succeeded, said) = ended(restore());

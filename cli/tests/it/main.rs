@@ -11,6 +11,7 @@ mod backups;
 mod client;
 mod cluster;
 mod drain;
+mod endpoint_reference;
 mod expiry;
 mod first_start;
 mod listener_tls;

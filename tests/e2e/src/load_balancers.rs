@@ -1,4 +1,4 @@
-//! The configurations of `docs/operators/load-balancers.md` and the `gateway.toml` of `docs/operators/cluster.md`, as they are written: a load
+//! The configurations of `docs/running/load-balancers.md` and the `gateway.toml` of `docs/running/cluster.md`, as they are written: a load
 //! balancer in front of two gateways with a bucket. Each machine of the pages is a host of its own.
 
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ async fn haproxy_passes_tls_on() {
 }
 
 fn documented(page: &str, marker: &str) -> String {
-    documentation::page(&format!("operators/{page}")).block_after(&format!("<!-- file: {marker} -->")).0
+    documentation::page(&format!("running/{page}")).block_after(&format!("<!-- file: {marker} -->")).0
 }
 
 /// The node, the bucket and the upstream are in the namespace of the test.

@@ -1,4 +1,4 @@
-//! The load driver against three gateways: the commands of `docs/operators/load-tests.md`, each built-in scenario, and its agreement with other
+//! The load driver against three gateways: the commands of `docs/running/load-tests.md`, each built-in scenario, and its agreement with other
 //! tools. Layers have a thousandth of their size and a load lasts 4 s, except for the first test of the page in the long run.
 
 use std::time::{Duration, Instant};
@@ -146,10 +146,7 @@ impl World {
 }
 
 fn documented(marker: &str) -> String {
-    documentation::page("operators/load-tests")
-        .block_after(&format!("<!-- commands: {marker} -->"))
-        .commands()
-        .join("\n")
+    documentation::page("running/load-tests").block_after(&format!("<!-- commands: {marker} -->")).commands().join("\n")
 }
 
 /// Uses the reduced copy of a scenario, and less time.

@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod disks;
 mod gitlab;
+mod guides;
 mod load_balancers;
 mod load_driver;
 mod metric_names;

@@ -1,4 +1,4 @@
-//! Compares the metrics of a running cluster with the documents, the alerts, the dashboard and the chart.
+//! Generates the reference of metrics from a running cluster, and compares them with the documents, the alerts, the dashboard and the chart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,6 +8,7 @@ use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Fault, Upstream};
 use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
 use roadstead_testkit::cluster::{ADMIN_TOKEN, Cluster, NodeProcess};
+use roadstead_testkit::documentation::{assert_generated, is_update, row};
 use roadstead_testkit::{Roadstead, Sandbox, TIMEOUT, files, repository};
 use serde_json::Value;
 
@@ -16,6 +17,14 @@ use crate::support::{GATEWAY, REGISTRY_URL, pull_blob, until_idle, upstream_with
 const S3: &str = "127.0.0.1:9000";
 /// Prometheus adds these labels, and renames those of a metric that have the same name.
 const TARGET_LABELS: [&str; 5] = ["job", "instance", "cluster", "namespace", "pod"];
+
+const INTRODUCTION: &str = "# Metrics
+
+[Monitor Roadstead](../running/monitoring.md) explains how to scrape them. `roadstead serve` has the metrics of a gateway.
+
+Names, types and label names are stable: a release removes or renames one only after an earlier changelog has announced that. Some series
+appear with their first event. No label contains an image name or a client address.
+";
 
 /// The type and the label names of each metric.
 type Metrics = BTreeMap<String, (String, BTreeSet<String>)>;
@@ -57,7 +66,7 @@ fn parse(scrape: &str) -> Metrics {
 
 /// The rows of the tables in these sections of the reference.
 fn reference(sections: &[&str]) -> Metrics {
-    let page = read("docs/operators/monitoring.md");
+    let page = read("docs/reference/metrics.md");
     let sections = page.split("\n## ").filter(|section| sections.contains(&section.lines().next().unwrap()));
     let rows = sections.flat_map(str::lines).filter(|line| line.starts_with("| `"));
     rows.map(|row| {
@@ -65,6 +74,27 @@ fn reference(sections: &[&str]) -> Metrics {
         (cells[1].to_owned(), (cells[2].to_owned(), words(cells[3]).map(|(_, label, _)| label.to_owned()).collect()))
     })
     .collect()
+}
+
+/// The reference, with the help texts of these scrapes.
+fn reference_page(at_gateway: &str, at_node: &str) -> String {
+    let rows = |scrape: &str| -> BTreeSet<String> {
+        let rows = parse(scrape).into_iter().map(|(name, (kind, labels))| {
+            let help = scrape.lines().find_map(|line| line.strip_prefix(&format!("# HELP {name} ")));
+            let labels: Vec<_> = labels.iter().map(|label| format!("`{label}`")).collect();
+            row(&[&format!("`{name}`"), &kind, &labels.join(", "), help.expect("every metric has a help text")])
+        });
+        rows.collect()
+    };
+    let [gateway, node] = [at_gateway, at_node].map(rows);
+    let mut page = INTRODUCTION.to_owned();
+    for (title, rows) in
+        [("every process", &gateway & &node), ("gateways", &gateway - &node), ("nodes", &node - &gateway)]
+    {
+        page += &format!("\n## Metrics of {title}\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n");
+        page.extend(rows);
+    }
+    page
 }
 
 /// The labels of the series with this name, if it exists.
@@ -198,12 +228,16 @@ async fn documents_alerts_and_the_dashboard_name_the_metrics_of_a_cluster() {
         let [at_gateway, at_node] =
             [&gateway.admin_url, &node.admin_url].map(|url| sandbox.run(&format!("curl -fsS {url}/metrics")));
         let wrong = [differences(&of_gateways, &parse(&at_gateway)), differences(&of_nodes, &parse(&at_node))];
-        if wrong.iter().all(Vec::is_empty) {
+        // An update waits for the known metrics too, and drops those that do not appear.
+        let has_all_known = wrong.iter().flatten().all(|row| row.starts_with("only scraped"));
+        let is_late = Instant::now() >= deadline;
+        if has_all_known || (is_late && is_update()) {
             break (at_gateway, at_node);
         }
-        assert!(Instant::now() < deadline, "docs/operators/monitoring.md differs from gateway and node: {wrong:#?}");
+        assert!(!is_late, "docs/reference/metrics.md differs from gateway and node: {wrong:#?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
+    assert_generated("reference/metrics", &reference_page(&at_gateway, &at_node));
     let mut metrics = parse(&at_gateway);
     metrics.append(&mut parse(&at_node));
     assert_names_exist(&metrics);

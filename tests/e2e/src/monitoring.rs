@@ -38,8 +38,8 @@ fn each_alert_fires_on_its_fault_and_none_on_healthy_data() {
 fn each_alert_names_its_entry_in_the_runbook() {
     let alerts = read("alerts.yaml");
     let names = values(&alerts, "- alert: ");
-    assert_eq!(values(&documentation::page("operators/runbook").0, "## "), names);
-    assert_eq!(values(&alerts, "runbook: docs/operators/runbook.md#").join(" "), names.join(" ").to_lowercase());
+    assert_eq!(values(&documentation::page("fixing/runbook").0, "## "), names);
+    assert_eq!(values(&alerts, "runbook: docs/fixing/runbook.md#").join(" "), names.join(" ").to_lowercase());
 }
 
 #[test]

@@ -237,7 +237,7 @@ impl World {
             json!([]),
             "the wrong clock has deleted statistics"
         );
-        // These two count as just used until the time of the wrong clock. docs/operators/clocks.md gives this remedy.
+        // These two count as just used until the time of the wrong clock. docs/fixing/outages.md#clock-skew gives this remedy.
         if seconds > RETAINED_DAYS * DAY {
             self.sandbox.run(&format!(
                 "ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead cache delete app:{tag} app:latest --url https://localhost:8080 --ca server.pem"

@@ -1,4 +1,4 @@
-//! The files and commands in the documentation, so that tests run them as they are written.
+//! The files and commands in the documentation, so that tests run them as they are written, and the generated pages.
 
 use crate::repository;
 
@@ -11,7 +11,63 @@ pub fn page(name: &str) -> Text {
     Text(std::fs::read_to_string(repository(&format!("docs/{name}.md"))).unwrap())
 }
 
+/// The first line of a generated page.
+pub const GENERATED: &str = "<!-- Generated from the code by `cargo xtask golden`. Do not edit. -->\n";
+
+/// Whether this run writes the generated pages.
+pub fn is_update() -> bool {
+    std::env::var_os("UPDATE_GOLDEN").is_some()
+}
+
+/// Compares a generated page with its file, which `cargo xtask golden` writes first.
+#[track_caller]
+pub fn assert_generated(name: &str, content: &str) {
+    let content = format!("{GENERATED}\n{content}");
+    if is_update() {
+        std::fs::write(repository(&format!("docs/{name}.md")), &content).unwrap();
+    }
+    assert!(page(name).0 == content, "docs/{name}.md is not current: run `cargo xtask golden`");
+}
+
+/// A row of a Markdown table.
+pub fn row(cells: &[&str]) -> String {
+    let cells: Vec<_> = cells.iter().map(|cell| cell.replace('\n', " ").replace('|', "\\|")).collect();
+    format!("| {} |\n", cells.join(" | "))
+}
+
+/// A code block.
+#[derive(Debug)]
+pub struct Block {
+    /// The last line of text before it.
+    pub caption: String,
+    pub language: String,
+    pub content: Text,
+}
+
+impl Block {
+    /// Whether it has commands that a test must run.
+    pub fn is_run(&self) -> bool {
+        self.language == "console" && !self.caption.starts_with("<!-- not run: ")
+    }
+
+    /// The file that it shows, if its caption is only a name in backticks and a colon.
+    pub fn file_name(&self) -> Option<&str> {
+        self.caption.strip_prefix('`')?.strip_suffix("`:").filter(|name| !name.contains(' '))
+    }
+}
+
 impl Text {
+    /// All code blocks, in their order.
+    pub fn blocks(&self) -> Vec<Block> {
+        let parts: Vec<_> = self.0.split("```").collect();
+        let blocks = parts.chunks_exact(2).map(|pair| {
+            let caption = pair[0].trim_end().lines().last().unwrap_or_default().to_owned();
+            let (language, content) = pair[1].split_once('\n').unwrap();
+            Block { caption, language: language.to_owned(), content: Self(content.to_owned()) }
+        });
+        blocks.collect()
+    }
+
     #[track_caller]
     fn after(&self, line: &str) -> &str {
         let Some((_, rest)) = self.0.split_once(&format!("\n{line}\n")) else {

@@ -20,7 +20,7 @@ pub(crate) enum Target {
     Referrers(usize),
 }
 
-/// What a response of a registry means, by the table "What an answer means" of `upstreams.md`.
+/// What a response of a registry means, by the table in `docs/reference/cache.md#upstream-responses`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Meaning {
     /// The number of the content, or the elements of a list.

@@ -63,7 +63,7 @@ pub const JOBS: &[Job] = &[
         "cargo check --locked",
     ]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
-    job("clients", Gate, "real clients, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
+    job("clients", Gate, "real clients, the guides, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
         "not test(/^(cluster::trials|load_|monitoring|pictures|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|replace_each_other|real_processes_keep/) \
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
@@ -82,7 +82,7 @@ pub const JOBS: &[Job] = &[
         r#""$TARGET/debug/roadstead-sim" --seeds 0..20 --scenarios promises"#,
         e2e!("test(real_processes_keep)"),
     ]),
-    job("engines", Guards(&["gateway/src/pull/", "docs/users/clients.md", "tests/e2e/src/clients/"]),
+    job("engines", Guards(&["gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
     job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
         "the storage suite over S3, and emulators of the clouds", &[".ci/tools e2e emulators", BUILD, e2e!("test(/^object_stores::.*(emulated|minio|storage_suite)/)")]),
@@ -92,21 +92,21 @@ pub const JOBS: &[Job] = &[
         "registries of clouds, whose passwords expire", &[".ci/tools e2e emulators", BUILD, e2e!("test(::clouds::)")]),
     job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
         "the management API against its OpenAPI document, and the Python client", &[TOOLS, BUILD, ".ci/api \"$@\""]),
-    job("provider", Guards(&["cli/terraform/", "cli/common/", "gateway/api-server/", "proto/api/", "clients/terraform/", "docs/users/terraform.md", "tests/e2e/src/provider/"]),
+    job("provider", Guards(&["cli/terraform/", "cli/common/", "gateway/api-server/", "proto/api/", "clients/terraform/", "docs/guides/terraform.md", "tests/e2e/src/provider/"]),
         "the Terraform provider", &[".ci/tools e2e terraform", BUILD, e2e!("test(/^provider::/)")]),
-    job("package", Guards(&["deploy/debian/", "deploy/systemd/", "deploy/config/", "deploy/rootfs.sh", "cli/src/", "docs/operators/packages.md", ".ci/package", ".ci/lib/"]),
+    job("package", Guards(&["deploy/debian/", "deploy/systemd/", "deploy/config/", "deploy/rootfs.sh", "cli/src/", "docs/running/one-server.md", "docs/running/backup-and-upgrade.md", ".ci/package", ".ci/lib/"]),
         "the Debian package under systemd", &[BUILD, ".ci/package"]),
-    job("image", Guards(&["deploy/Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", "docs/operators/containers.md", ".ci/image", ".ci/lib/"]),
+    job("image", Guards(&["deploy/Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", "docs/running/containers.md", ".ci/image", ".ci/lib/"]),
         "the container image and the compose project", &[BUILD, ".ci/image"]),
-    job("chart", Guards(&["deploy/helm/", "deploy/config/", "deploy/monitoring/", "deploy/rootfs.sh", "docs/operators/kubernetes.md", "cli/src/", ".ci/helm", ".ci/lib/"]),
+    job("chart", Guards(&["deploy/helm/", "deploy/config/", "deploy/monitoring/", "deploy/rootfs.sh", "docs/running/helm.md", "docs/running/regions.md", "docs/guides/kubernetes-nodes.md", "cli/src/", ".ci/helm", ".ci/lib/"]),
         "the Helm chart, on a real Kubernetes", &[TOOLS, BUILD, ".ci/helm \"$@\""]),
     job("aws", Guards(&["deploy/terraform/", "deploy/debian/", "deploy/systemd/", "cli/src/", ".ci/aws", ".ci/lib/"]),
         "the Terraform modules for AWS", &[BUILD, ".ci/aws \"$@\""]),
-    job("load-balancers", Guards(&["docs/operators/load-balancers.md", "docs/operators/cluster.md", "gateway/base/src/http_server/", "tests/e2e/src/load_balancers.rs"]),
+    job("load-balancers", Guards(&["docs/running/load-balancers.md", "docs/running/cluster.md", "gateway/base/src/http_server/", "tests/e2e/src/load_balancers.rs"]),
         "the documented HAProxy and nginx", &[TOOLS, BUILD, e2e!("test(/^load_balancers::/)")]),
-    job("load-driver", Guards(&["loadtest/", "docs/operators/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs", "tests/e2e/browser/"]),
+    job("load-driver", Guards(&["loadtest/", "docs/running/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs", "tests/e2e/browser/"]),
         "the load driver, its scenarios and its report", &[TOOLS, BUILD, e2e!("test(/^load_driver::/)")]),
-    job("monitoring", Guards(&["deploy/monitoring/", "docs/operators/runbook.md", "tests/e2e/src/monitoring.rs"]),
+    job("monitoring", Guards(&["deploy/monitoring/", "docs/fixing/runbook.md", "tests/e2e/src/monitoring.rs"]),
         "the alerts and the dashboard", &[TOOLS, BUILD, e2e!("test(/^monitoring::/)")]),
     job("schema", Guards(&["Cargo.lock", "proto/schema/", "proto/generate"]),
         "that the generated protobuf code is current", &["cargo test --workspace --locked --bin roadstead-proto-generate"]),
@@ -167,6 +167,9 @@ pub const JOBS: &[Job] = &[
     job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),
     job("golden", Task, "write the golden files and the generated pages again", &[
         "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current the_documentation_is_up_to_date",
+        TOOLS,
+        BUILD,
+        concat!("UPDATE_GOLDEN=1 ", e2e!("test(/^metric_names::/)")),
     ]),
 ];
 

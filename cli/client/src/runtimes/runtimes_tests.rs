@@ -61,7 +61,7 @@ fn what_is_pasted_leads_here() {
 
 #[test]
 fn what_is_pasted_is_what_the_documentation_says() {
-    let documentation = include_str!("../../../../docs/users/clients.md");
+    let documentation = include_str!("../../../../docs/guides/clients.md");
     let address = Address::of(&"http://roadstead.example:8080".parse().unwrap(), 1);
     for runtime in [Runtime::Podman, Runtime::Containerd] {
         let ConfigurationSnippet { path, content } = runtime.paste(&address, None);

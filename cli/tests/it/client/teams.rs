@@ -10,7 +10,7 @@ use super::console::{Console, said};
 use crate::world::{REPOSITORY, TAG, World};
 use roadstead_testkit::Roadstead;
 
-const PAGE: &str = include_str!("../../../../docs/operators/second-team.md");
+const PAGE: &str = include_str!("../../../../docs/guides/teams.md");
 
 /// Runs all `roadstead` commands of the page in one shell of the administrator.
 fn run_page(console: &Console, private_registry: &str) -> String {

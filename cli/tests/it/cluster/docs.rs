@@ -12,7 +12,7 @@ use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
 use crate::world::{TAG, World};
 
-const PAGE: &str = include_str!("../../../../docs/operators/cluster.md");
+const PAGE: &str = include_str!("../../../../docs/running/cluster.md");
 
 /// The commands of the page, with free addresses.
 struct Page {

@@ -11,7 +11,7 @@ use crate::support::front::To::{self, Login, RedirectTarget, Repository, Root, T
 use crate::support::front::{Front, Script};
 use crate::support::world::{World, blob, manifest};
 
-const PAGE: &str = include_str!("../../../../docs/operators/upstreams.md");
+const PAGE: &str = include_str!("../../../../docs/reference/cache.md");
 const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
 
 /// A registry without sign-in, whose `/v2/` works.
@@ -79,7 +79,7 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
 
 /// The cells of each row. A full queue is no answer of an upstream; `turns` tests it.
 fn rows() -> Vec<Vec<&'static str>> {
-    let table = PAGE.lines().skip_while(|line| !line.starts_with("| the upstream | means |")).skip(2);
+    let table = PAGE.lines().skip_while(|line| !line.starts_with("| Upstream response | Meaning |")).skip(2);
     let rows = table.take_while(|line| line.starts_with('|')).filter(|line| !line.contains("`queue_full`"));
     rows.map(|line| line.split('|').skip(1).map(str::trim).collect()).collect()
 }

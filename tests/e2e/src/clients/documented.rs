@@ -25,7 +25,7 @@ fn as_admin(sandbox: &Sandbox, arguments: &str) -> String {
 /// The pull fails with the text of the row for `cause`. containerd is tried if it has options.
 #[track_caller]
 fn fails_as_documented(sandbox: &Sandbox, cause: &str, image: &str, options_of_ctr: Option<&str>) {
-    let page = documentation::page("users/my-pull-fails").0;
+    let page = documentation::page("fixing/my-pull-fails").0;
     let row = page.lines().find(|line| line.contains(&format!("| **{cause}"))).unwrap();
     let quoted = |column: usize| row.split('|').nth(column).unwrap().split('`').nth(1).unwrap();
     let commands =
@@ -88,7 +88,7 @@ async fn the_commands_and_messages_for_pulls_with_a_token_are_true() {
     sandbox.run(&format!("docker logout {GATEWAY}; podman logout {GATEWAY}"));
 
     sandbox.run("ln -s roadstead bin/docker-credential-roadstead");
-    follow(&sandbox, "Signing in without storing a token with docker");
+    follow(&sandbox, "The credential helper");
     sandbox.fails(&format!("docker pull -q {PREFIX}/{MULTI}"));
     sandbox.run(&format!("ROADSTEAD_TOKEN={} roadstead login", new_token("laptop")));
     as_admin(&sandbox, "token revoke laptop");

@@ -32,7 +32,7 @@ pub type Pulled = BTreeMap<String, String>;
 
 /// A chapter of the clients' page, with the address and the image of the tests.
 pub fn chapter(heading: &str) -> Text {
-    documentation::page("users/clients")
+    documentation::page("guides/clients")
         .chapter(heading)
         .with("roadstead.example:8080", GATEWAY)
         .with("alpine:3.20", "tiny:1")

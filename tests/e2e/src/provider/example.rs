@@ -1,4 +1,4 @@
-//! The life of `clients/terraform/example`, and the commands of `docs/users/terraform.md`.
+//! The life of `clients/terraform/example`, and the commands of `docs/guides/terraform.md`.
 
 use roadstead_testkit::documentation::page;
 use roadstead_testkit::{Process, repository};
@@ -17,7 +17,7 @@ fn the_commands_of_the_documentation_run() {
     sandbox.run(&format!("mkdir clients; cp -r {} clients", repository("clients/terraform").display()));
     sandbox.set("TF_CLI_ARGS_apply", "-auto-approve");
     sandbox.set("TF_CLI_ARGS_destroy", "-auto-approve");
-    let output = sandbox.run(&page("users/terraform").commands().join("\n"));
+    let output = sandbox.run(&page("guides/terraform").commands().join("\n"));
     assert_contains(&output, "Resources: 6 imported, 0 added, 0 changed, 0 destroyed");
 }
 

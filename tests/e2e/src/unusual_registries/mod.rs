@@ -1,5 +1,5 @@
 //! Registries with unusual certificates and responses: each is accepted, or refused with its reason. skopeo shows that
-//! `docs/operators/upstreams.md` lists every difference from it.
+//! `docs/reference/connections.md` says what Roadstead requires.
 
 mod certificate;
 mod certificates;

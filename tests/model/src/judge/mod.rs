@@ -13,7 +13,7 @@ use crate::plan::Change;
 
 struct Promise<F> {
     name: &'static str,
-    /// From `upstreams.md`, `serve.md` or the README. " … " separates passages.
+    /// From `docs/reference/cache.md`. " … " separates passages.
     quote: &'static str,
     /// Returns whether the promise was kept, or `None` if it does not apply.
     check: F,
@@ -67,12 +67,8 @@ mod tests {
 
     #[test]
     fn every_promise_is_in_the_documentation() {
-        let pages = [
-            include_str!("../../../../docs/operators/upstreams.md"),
-            include_str!("../../../../docs/operators/serve.md"),
-            include_str!("../../../../docs/operators/rules.md"),
-            include_str!("../../../../README.md"),
-        ];
+        let pages =
+            [include_str!("../../../../docs/reference/cache.md"), include_str!("../../../../docs/reference/rules.md")];
         let text = pages.concat().split_whitespace().collect::<Vec<_>>().join(" ");
         let of_answers = safety::PROMISES.iter().chain(availability::PROMISES).map(|promise| promise.quote);
         let quotes = of_answers

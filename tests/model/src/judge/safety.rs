@@ -29,16 +29,16 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "fresh",
-        quote: "A tag is fresh for its upstream's validity … counted from the upstream's last confirmation. … \
-                tag past its validity, upstream fails or is slow (2 s) | from the cache, for `stale_if_error` … \
-                tag past its validity, upstream says it is gone | from the cache for a day … \
-                the validity of tags increases linearly, up to four times its configured value",
+        quote: "A tag is fresh for its upstream's TTL … counted from the upstream's last confirmation. … \
+                expired, and the upstream fails or is slow | the cached copy, for up to seven more days (`stale_if_error`) … \
+                expired, and the upstream has deleted it | the cached copy, for a day … \
+                the TTL of tags increases linearly, up to four times its configured value",
         check: fresh,
     },
     Promise {
         name: "age",
         quote: "`Age` is the time in seconds since the upstream last confirmed the digest of a tag. … \
-                For a tag that is gone, it may count from the first answer that said so.",
+                For a deleted tag, `Age` may count from the upstream's first 404.",
         check: age,
     },
     Promise {

@@ -12,7 +12,7 @@ type TrafficPromise = Promise<fn(&History, &Statement, Seconds) -> Option<bool>>
 pub(super) const PROMISES: &[TrafficPromise] = &[
     Promise {
         name: "not asked",
-        quote: "Only this upstream is asked for these images … And it is asked for no other images",
+        quote: "Only this upstream is asked for these images, and it is asked for no other images",
         check: not_asked,
     },
     Promise {

@@ -362,7 +362,7 @@ fn the_upstreams_of_a_registry_whose_list_is_left_out_are_not_pruned() {
 
 #[test]
 fn the_file_of_the_documentation_does_what_it_says() {
-    let page = include_str!("../../../../../docs/users/command-line.md");
+    let page = include_str!("../../../../../docs/guides/configuration-as-code.md");
     let between = |from: &str, to: &str| page.split_once(from).unwrap().1.split_once(to).unwrap().0;
     let file = between("`roadstead.toml`:\n\n```toml\n", "```");
     let desired = parse(file, &|name| (name == "HUB_PASSWORD").then(|| "hunter2".into())).unwrap();

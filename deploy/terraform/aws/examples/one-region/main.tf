@@ -1,4 +1,4 @@
-# A cluster in the existing VPC of its clients. docs/operators/aws.md has the steps and the monthly cost.
+# A cluster in the existing VPC of its clients. docs/running/aws.md has the steps and the monthly cost.
 
 terraform {
   required_version = ">= 1.9"

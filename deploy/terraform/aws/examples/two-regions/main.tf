@@ -1,4 +1,4 @@
-# One cluster in two regions, with a new VPC in each. docs/operators/aws.md has the monthly cost.
+# One cluster in two regions, with a new VPC in each. docs/running/aws.md has the monthly cost.
 
 terraform {
   required_version = ">= 1.9"

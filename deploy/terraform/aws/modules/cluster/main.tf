@@ -1,4 +1,4 @@
-# A cluster in one or more regions: storage, secrets, nodes and gateways. docs/operators/aws.md describes it.
+# A cluster in one or more regions: storage, secrets, nodes and gateways. docs/running/aws.md describes it.
 
 data "aws_caller_identity" "this" {}
 data "aws_partition" "this" {}

@@ -25,7 +25,7 @@ variable "package" {
 
   validation {
     condition     = fileexists(var.package)
-    error_message = "There is no such file. Download or build the Debian package: see docs/operators/packages.md."
+    error_message = "There is no such file. Build the Debian package: see docs/running/one-server.md."
   }
 }
 

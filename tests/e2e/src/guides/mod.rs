@@ -1,0 +1,130 @@
+//! Follows each guide from top to bottom on a new installation, and checks that it ends as it promises.
+
+mod installation;
+
+use roadstead_testkit::Sandbox;
+use roadstead_testkit::documentation::page;
+
+use self::installation::{Installation, follow};
+use crate::support::engines::start_docker;
+use crate::support::public_registries::{self, CA_FILE};
+
+/// The digests that `docker pull` has printed.
+fn pulled(printed: &str) -> Vec<&str> {
+    printed.lines().filter_map(|line| line.strip_prefix("Digest: ")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_readme_and_the_quick_start_lead_to_a_pull_and_an_explained_failure() {
+    let sandbox = Sandbox::new();
+    let _upstreams = public_registries::start(&sandbox).await;
+    let _docker = start_docker(&sandbox, "{}");
+    let _roadstead = sandbox.serve(&format!("--upstream-ca {CA_FILE}"));
+    follow(&sandbox, &page("../README"));
+    let printed = follow(&sandbox, &page("start/quick-start"));
+    assert!(printed.split_once("The pull failed").unwrap().1.contains("end of life"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_production_server_serves_only_clients_with_a_token() {
+    let installation = Installation::start().await;
+    let sandbox = &installation.sandbox;
+    sandbox.run("docker logout images.example.com");
+    assert!(sandbox.fails("docker pull images.example.com/all/library/alpine:3.20").contains("unauthorized"));
+    sandbox.run(&page("running/one-server").block_after("<!-- commands: pull -->").commands().join("\n"));
+    installation.follow("reference/api");
+    assert!(installation.follow("reference/audit").contains("laptop"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fleet_pulls_anonymously_through_the_mirror_and_by_name_with_the_prefix() {
+    let installation = Installation::start().await;
+    installation.follow("guides/docker-hub-limit");
+    let printed = installation.follow("guides/ci-fleet");
+    let sandbox = &installation.sandbox;
+    sandbox.until("roadstead audit --kind pull --registry default | grep anonymous");
+    sandbox.until("roadstead audit --kind pull --registry ci | grep runners");
+
+    let docker_auth_config = printed.lines().find(|line| line.starts_with("{\"auths\"")).unwrap();
+    sandbox.write("runner/config.json", docker_auth_config);
+    sandbox.run("docker --config runner pull images.example.com/ci/library/python:3.13");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn private_images_reach_only_their_group() {
+    let installation = Installation::start().await;
+    installation.follow("guides/private-registries");
+    installation.follow("guides/teams");
+    let refused = installation.sandbox.fails("docker pull images.example.com/dev/platform/app:1.0");
+    assert!(refused.contains("the virtual registry does not exist"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cloud_registries_get_the_sign_in_of_their_cloud() {
+    let installation = Installation::start().await;
+    installation.follow("guides/cloud-registries");
+    for (name, cloud) in [("ecr", "aws"), ("gar", "google"), ("acr", "azure")] {
+        assert_eq!(installation.sandbox.json(&format!("roadstead upstream show {name} --output json"))["auth"], cloud);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_team_moves_to_a_hardened_image() {
+    let installation = Installation::start().await;
+    let printed = installation.follow("guides/hardened-images");
+    let [before, hardened, after] = pulled(&printed)[..] else { panic!("the guide has three pulls") };
+    assert_ne!(before, hardened);
+    assert_eq!(after, hardened);
+
+    let of_another_team = installation.sandbox.run(
+        "docker login -u admin --password-stdin images.example.com <<<$ROADSTEAD_TOKEN
+         docker pull images.example.com/all/library/python:3.13",
+    );
+    assert_eq!(pulled(&of_another_team), [before]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tag_is_rolled_back_held_and_released() {
+    let installation = Installation::start().await;
+    let mut digests = Vec::new();
+    for seed in [30, 31] {
+        let digest = installation.rebuild_python(seed).await;
+        installation.sandbox.run("roadstead image warm python:3.13");
+        installation.sandbox.until(&format!("roadstead tag history library/python:3.13 --output json | grep {digest}"));
+        digests.push(digest);
+    }
+    let fixed = installation.rebuild_python(32).await;
+    let printed = installation.follow("guides/cooldown-and-rollback");
+    assert_eq!(pulled(&printed), [&digests[0], &digests[1], &digests[0], &fixed]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sign_in_page_offers_the_identity_provider() {
+    let settings = page("guides/single-sign-on").block_after("## 2. Configure the server").0;
+    let installation = Installation::with_tables(&settings[settings.find("[oidc]").unwrap()..]).await;
+    installation.follow("guides/single-sign-on");
+    installation.sandbox.run("curl -fsSL $ROADSTEAD_URL/ui/ | grep 'Continue with GitLab'");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn images_are_warmed_up_and_deleted() {
+    let installation = Installation::start().await;
+    installation.follow("guides/warm-up-and-cleanup");
+    let cached = installation.sandbox.run("roadstead cache list");
+    assert!(cached.contains("library/alpine") && !cached.contains("prometheus"), "{cached}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_applied_as_its_plan_says() {
+    Installation::start().await.follow("guides/configuration-as-code");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_image_names_of_other_caches_keep_working() {
+    assert_eq!(pulled(&Installation::start().await.follow("guides/migrate")).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_tag_is_explained() {
+    assert!(Installation::start().await.follow("fixing/my-pull-fails").contains("No upstream"));
+}

@@ -1,0 +1,131 @@
+//! Checks the documentation without running a program: its links, its table of contents, and its length.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use roadstead_testkit::documentation::{GENERATED, Text};
+use roadstead_testkit::{files, repository};
+
+/// The folders with sources. Others, such as `target`, may be large.
+const FOLDERS: [&str; 12] =
+    [".ci", ".github", "cli", "clients", "deploy", "docs", "gateway", "loadtest", "node", "proto", "storage", "tests"];
+
+/// The text files of the repository, by their paths in it.
+fn sources() -> Vec<(String, String)> {
+    let root = repository("");
+    let at_top = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(repository);
+    let paths = FOLDERS.iter().flat_map(|folder| files(&root.join(folder))).chain(at_top);
+    let named = paths.map(|path| (path.strip_prefix(&root).unwrap().display().to_string(), path));
+    // Tools download into hidden folders, such as `.terraform`.
+    let own = named.filter(|(name, _)| !name.contains("/."));
+    own.filter_map(|(name, path)| Some((name, fs::read_to_string(path).ok()?))).collect()
+}
+
+fn pages() -> impl Iterator<Item = (String, String)> {
+    sources().into_iter().filter(|(name, _)| name.ends_with(".md"))
+}
+
+/// The pages for users and operators that are written by hand.
+fn manual() -> impl Iterator<Item = (String, String)> {
+    pages().filter(|(name, text)| {
+        name.starts_with("docs/") && !name.starts_with("docs/developers/") && !text.starts_with(GENERATED)
+    })
+}
+
+/// The lines outside of code blocks.
+fn prose(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```").step_by(2).flat_map(str::lines)
+}
+
+fn links(page: &str) -> impl Iterator<Item = &str> {
+    prose(page).flat_map(|line| line.split("](").skip(1)).filter_map(|rest| Some(rest.split_once(')')?.0))
+}
+
+/// The anchor that GitHub and mdBook give to a heading.
+fn anchor(heading: &str) -> String {
+    let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    title.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+}
+
+/// Whether the target of a link in this page exists, with its anchor.
+fn resolves(page: &Path, link: &str) -> bool {
+    let (path, wanted) = link.split_once('#').unwrap_or((link, ""));
+    let target: PathBuf = if path.is_empty() { page.into() } else { page.with_file_name(path) };
+    let has_anchor = |text: String| prose(&text).any(|line| line.starts_with('#') && anchor(line) == wanted);
+    if wanted.is_empty() { target.exists() } else { fs::read_to_string(target).is_ok_and(has_anchor) }
+}
+
+#[test]
+fn every_link_leads_to_a_file_and_its_heading() {
+    let mut broken = Vec::new();
+    for (name, text) in pages() {
+        let dead = links(&text).filter(|link| !link.contains("://") && !resolves(&repository(&name), link));
+        broken.extend(dead.map(|link| format!("{name}: {link}")));
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn every_page_that_a_source_file_names_exists() {
+    let mut broken = Vec::new();
+    for (name, text) in sources() {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/.#-_".contains(c));
+        let paths = words.map(|word| word.rsplit("../").next().unwrap().trim_end_matches('.'));
+        let named = paths.filter(|path| path.starts_with("docs/") && path.contains(".md"));
+        let dead = named.filter(|path| !resolves(&repository("README.md"), path));
+        broken.extend(dead.map(|path| format!("{name}: {path}")));
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn the_table_of_contents_lists_every_page_once() {
+    let summary = fs::read_to_string(repository("docs/SUMMARY.md")).unwrap();
+    for (name, _) in pages() {
+        if let Some(page) = name.strip_prefix("docs/").filter(|page| *page != "SUMMARY.md") {
+            assert_eq!(links(&summary).filter(|link| *link == page).count(), 1, "{page} in SUMMARY.md");
+        }
+    }
+}
+
+#[test]
+fn the_pages_stay_short() {
+    let words = |text: &str| text.split_whitespace().count();
+    let limits = [
+        ("README.md", 800),
+        // Raise this with the second release.
+        ("CHANGELOG.md", 200),
+        ("docs/start/", 1_500),
+        ("docs/guides/", 1_500),
+        ("docs/running/", 1_500),
+        ("docs/fixing/", 1_500),
+    ];
+    for (name, text) in pages() {
+        if let Some((_, limit)) = limits.iter().find(|(path, _)| name.starts_with(path)) {
+            assert!(words(&text) <= *limit, "{name} has {} words, and may have {limit}", words(&text));
+        }
+    }
+    let total: usize = manual().map(|(_, text)| words(&text)).sum();
+    assert!(total <= 30_000, "the pages for users and operators have {total} words");
+}
+
+/// Tests take either the marked blocks of a page, or all of them. So an unmarked block beside a marked one is forgotten.
+#[test]
+fn commands_are_on_a_page_that_a_test_reads_or_say_why_they_are_not_run() {
+    let is_test = |name: &str| [".ci/", "cli/tests/", "tests/e2e/"].iter().any(|folder| name.starts_with(folder));
+    let tests: String = sources().into_iter().filter(|(name, _)| is_test(name)).map(|(_, text)| text).collect();
+    for (name, text) in manual() {
+        let page = name.trim_start_matches("docs/").trim_end_matches(".md");
+        let is_read = tests.contains(&format!("\"{page}\"")) || tests.contains(&format!("{name}\""));
+        let has_markers = text.contains("<!-- commands: ");
+        for block in Text(text).blocks().iter().filter(|block| block.is_run()) {
+            assert!(
+                is_read && block.caption.starts_with("<!--") == has_markers,
+                "{name}: run this block in a test, or put `<!-- not run: REASON -->` before it:\n{}",
+                block.content.0
+            );
+        }
+    }
+}
