@@ -931,7 +931,7 @@ impl ContentKind {
 /// The value of a row of the table `statistics by day`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counts {
-    /// Downloads of the manifest of an image. docs/operators/usage.md has the definition.
+    /// Downloads of the manifest of an image. docs/reference/audit.md has the definition.
     #[prost(uint64, tag = "1")]
     pub pulls: u64,
     /// Pulls that were served without asking an upstream.

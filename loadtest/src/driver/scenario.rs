@@ -1,4 +1,4 @@
-//! Scenario files. `docs/operators/load-tests.md` describes the keys.
+//! Scenario files. `docs/running/load-tests.md` describes the keys.
 
 use std::time::Duration;
 

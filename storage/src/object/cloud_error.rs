@@ -70,7 +70,7 @@ fn advice_for_code(code: &str) -> Option<&'static str> {
         }
         "AuthenticationFailed" => "the store refuses the signature: the account key is not that of the account",
         "AccessDenied" | "AuthorizationFailure" | "AuthorizationPermissionMismatch" => {
-            "the credentials lack a permission: grant those that docs/operators/storage.md lists"
+            "the credentials lack a permission: grant those that docs/running/storage.md lists"
         }
         "RequestTimeTooSkewed" => "the clocks of this machine and of the store differ by too much: synchronise them",
         "PermanentRedirect" | "AuthorizationHeaderMalformed" => "the bucket is in another region: correct the region",

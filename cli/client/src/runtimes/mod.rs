@@ -1,7 +1,7 @@
 //! The container clients of this machine: checks whether they use Roadstead, and generates the configuration for it.
 //!
 //! This file has the commands with which `doctor` pulls an image. The generated files match those of the users'
-//! documentation, `docs/users/clients.md`.
+//! documentation, `docs/guides/clients.md`.
 
 pub(crate) mod containerd;
 mod docker;

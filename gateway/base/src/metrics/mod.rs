@@ -1,7 +1,7 @@
 //! The metrics of a gateway, with their names, units and help texts. A component gets the one group that it writes.
 //!
 //! They are OpenTelemetry instruments; the Prometheus exporter adds `_total` to counters. Names are stable, and a test compares them
-//! with `docs/operators/monitoring.md`.
+//! with `docs/reference/metrics.md`.
 
 mod audit;
 mod cluster;

@@ -49,7 +49,7 @@
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
 //! upstream, and of one of its repositories, are adjacent.
 //!
-//! `keys` and `statistics_keys` build and parse the keys. Each table needs a rule that removes its rows: `docs/operators/retention.md` lists them.
+//! `keys` and `statistics_keys` build and parse the keys. Each table needs a rule that removes its rows: `docs/developers/retention.md` lists them.
 
 mod keys;
 mod statistics_keys;

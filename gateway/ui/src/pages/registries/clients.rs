@@ -1,4 +1,4 @@
-//! The commands and files that set up each client, as in `docs/users/clients.md` and `docs/users/ci.md`.
+//! The commands and files that set up each client, as in `docs/guides/clients.md` and `docs/guides/ci-fleet.md`.
 //! A test compares the files with those of `roadstead client-config`.
 
 use askama::Template;
