@@ -92,7 +92,7 @@ async fn doctor_verifies_a_pull_through_roadstead() {
     console.install("docker", &format!("/usr/bin/env -i /usr/bin/curl -fsS -o /dev/null '{manifest}'"));
     let told = console.doctor(&["--pull", &image]);
     assert_eq!(told.code, Some(0), "{told:?}");
-    assert!(told.out.contains("ok  pull      `") && told.out.contains("was served by Roadstead: it is in"), "{told:?}");
+    assert!(told.out.contains("ok  pull      `") && told.out.contains("This tests the prefix"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,7 +39,8 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead_and_prints_what_
 
     for engine in ENGINES {
         says(&sandbox, "", 0, &format!("--  {engine} "), "it does not pull through Roadstead");
-        says(&sandbox, &pull_with(engine), 0, "ok  pull ", &format!("{GATEWAY}/all/{MULTI}` was served by Roadstead"));
+        let by_prefix = format!("{GATEWAY}/all/{MULTI}` was served by Roadstead. This tests the prefix");
+        says(&sandbox, &pull_with(engine), 0, "ok  pull ", &by_prefix);
     }
 
     let checks = sandbox.json("roadstead doctor --output json");

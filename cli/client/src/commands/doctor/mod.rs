@@ -134,7 +134,8 @@ pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<
                 } else {
                     runtime.pull_by_prefix(&address, image)
                 };
-                pull::pull(api, address.registry, image, &pull::PullingClient { program, words }).await
+                pull::pull(api, address.registry, image, &pull::PullingClient { program, words, uses_mirror: by_hub })
+                    .await
             }
             None => Check::new("pull", false, "the selected client is not installed"),
         });

@@ -22,13 +22,16 @@ pub(super) struct PullingClient<'a> {
     pub(super) program: &'a Path,
     /// Arguments. The image name comes last.
     pub(super) words: Vec<String>,
+    /// Whether the image has its own name, and not the prefix.
+    pub(super) uses_mirror: bool,
 }
 
 /// Pulls the image and checks whether this server has served it.
 pub(super) async fn pull(api: &Api, registry: u64, image: &str, client: &PullingClient<'_>) -> Check {
-    let PullingClient { program, words } = client;
+    let PullingClient { program, words, uses_mirror } = client;
+    let quoted = |word: &String| if word.starts_with("--") { word.clone() } else { shell_word(word) };
     let command =
-        format!("{} {}", shell_word(program.display()), words.iter().map(shell_word).collect::<Vec<_>>().join(" "));
+        format!("{} {}", shell_word(program.display()), words.iter().map(quoted).collect::<Vec<_>>().join(" "));
     let before = match pulled(api, registry, image, None).await {
         Ok(before) => Some(before),
         // The registry does not exist. Another check reports that.
@@ -54,6 +57,11 @@ pub(super) async fn pull(api: &Api, registry: u64, image: &str, client: &Pulling
         );
     };
     match is_served(api, registry, image, &before).await {
+        Ok(true) if !uses_mirror => Check::new(
+            "pull",
+            true,
+            format!("`{command}` was served by Roadstead. This tests the prefix, and no mirror"),
+        ),
         Ok(true) => Check::new("pull", true, format!("`{command}` was served by Roadstead: it is in the audit log")),
         Ok(false) => {
             let says = format!(

@@ -128,8 +128,8 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
     };
     let summary = summary.to_owned();
     let cause = cause.map(api::Cause::from);
-    let without_cause = "The request may not have reached a gateway, or its story was dropped or is older than 7 days. Try the \
-                         name of the image. A maintainer sees the stories of the whole group.";
+    let without_cause = "The pull may have succeeded, missed Roadstead, or used a registry of another group. Stories are kept for at \
+                         most 7 days. A maintainer sees those of the whole group, and an admin all.";
     stories.retain(|_| at_client.is_none());
     let is_certain = stories.first().map_or(at_client.is_some() || terms.is_specific(), |story| terms.identify(story));
     let count = |(cause, count): (Cause, story::search::CauseCount)| CauseCount {
