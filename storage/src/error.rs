@@ -178,11 +178,6 @@ pub enum Rejection {
 }
 
 impl StorageError {
-    /// Whether the object is missing or damaged. Other errors say nothing about it.
-    pub fn is_loss(&self) -> bool {
-        matches!(self.kind(), StorageErrorKind::NotFound | StorageErrorKind::Corrupt)
-    }
-
     pub fn kind(&self) -> StorageErrorKind {
         match self {
             Self::NotFound { .. } => StorageErrorKind::NotFound,

@@ -137,7 +137,7 @@ impl Admin {
 /// The text of a status, without the prefix of [`MetaError::Unavailable`].
 fn reason(status: &Status) -> String {
     match from_status(status) {
-        MetaError::Unavailable(reason) => reason,
+        MetaError::Unavailable(reason) => roadstead_https::plain_error(&reason),
         other => other.to_string(),
     }
 }

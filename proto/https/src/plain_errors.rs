@@ -1,13 +1,17 @@
 //! Rewrites the errors of the HTTP and TLS libraries for operators.
 
 /// Applied in order. The empty replacements remove the layers of the libraries, which say nothing about the cause.
-const REPLACEMENTS: [(&str, &str); 14] = [
+const REPLACEMENTS: [(&str, &str); 18] = [
+    ("transport error: ", ""),
+    ("HTTP error: ", ""),
+    ("Server returned non-2xx status code: ", ""),
     ("error sending request: ", ""),
     ("client error (Connect): ", ""),
     ("client error (SendRequest): ", ""),
     ("client error (Canceled): ", ""),
     ("tcp connect error: ", ""),
     ("dns error: ", ""),
+    ("error resolving DNS: ", ""),
     ("other error: ", ""),
     ("error decoding response body: ", ""),
     ("request or response body error: ", ""),

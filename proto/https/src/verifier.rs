@@ -125,7 +125,7 @@ fn check_issuer(der: &CertificateDer<'_>, below: usize, now: UnixTime) -> Result
 
 /// Says why a certificate is refused and what to do. `can_pin` is false for errors that pinning does not avoid.
 fn refusal(error: Error, can_pin: bool) -> rustls::Error {
-    let other = format!("webpki reports {error:.60}");
+    let other = format!("it or an issuer is malformed or not supported ({error:.60})");
     let (reason, can_pin) = match error {
         // Each client advises its own setting for this error.
         Error::UnknownIssuer => return rustls::CertificateError::UnknownIssuer.into(),

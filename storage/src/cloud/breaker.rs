@@ -118,7 +118,7 @@ impl Breaker {
         if state.opened_by.is_none() {
             warn!(
                 bucket = self.bucket,
-                cause,
+                cause = roadstead_https::plain_error(&cause),
                 "the bucket fails: requests to it are paused until it answers again, and pulls are served from the upstreams"
             );
             state.opened_by = Some(cause);

@@ -16,7 +16,7 @@ use object_store::{Error, ObjectStore, ObjectStoreExt as _, WriteMultipart};
 use super::client::Client;
 use crate::error::{Operation, StorageError};
 use crate::key;
-use crate::object::{advised, without_object};
+use crate::object::without_object;
 
 /// Validity of a signed URL in these probes, which use it at once.
 const PROBE_URL_TTL: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ pub struct Capabilities {
 #[derive(Debug, thiserror::Error)]
 pub enum UnusableStore {
     /// A request failed.
-    #[error("{action} failed{}", advised(.source))]
+    #[error("{action} failed")]
     Failed {
         /// The operation that was tested.
         action: &'static str,

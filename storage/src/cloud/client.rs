@@ -19,7 +19,9 @@ use super::breaker::Breaker;
 use super::ca_file::{CaFile, Connector};
 use super::timeouts::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
 use crate::config::{Azure, Cloud, Gcs, S3, S3Credentials, Service};
+use crate::error::Cause;
 use crate::object::Bucket;
+use crate::object::plain_cause;
 
 /// For TCP and TLS to an object store. The store is near, so a longer connect means that it is unreachable.
 const STORE_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +38,7 @@ const UPLOAD_RETRY_WINDOW: Duration = Duration::from_secs(10 * 60);
 pub enum ClientError {
     /// The service's settings are invalid or contradictory.
     #[error("invalid settings, certificates or credentials for the object store")]
-    Settings(#[source] object_store::Error),
+    Settings(#[source] Cause),
     /// The file with certificate authorities is invalid.
     #[error("cannot use the certificate authorities of the object store")]
     Authorities(#[from] roadstead_https::PemError),
@@ -155,7 +157,7 @@ fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<Amazon
         // This key takes precedence over every environment variable.
         builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
     }
-    builder.build().map_err(ClientError::Settings)
+    builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
 }
 
 /// `https://host:port` as `https://bucket.host:port`.
@@ -185,7 +187,7 @@ fn gcs(
     if let Some(endpoint) = connection.endpoint {
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
-    builder.build().map_err(ClientError::Settings)
+    builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
 }
 
 fn azure(
@@ -207,7 +209,7 @@ fn azure(
     if let Some(endpoint) = connection.endpoint {
         builder = builder.with_endpoint(endpoint.trim_end_matches('/').to_owned());
     }
-    builder.build().map_err(ClientError::Settings)
+    builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
 }
 
 /// The time limits of requests are in `timeouts`.

@@ -1,17 +1,11 @@
 //! Converts errors of the object store.
 
 use std::io::ErrorKind;
-use std::sync::Arc;
 
 use roadstead_proto::cache::entry::ObjectKey;
 
-use super::cloud_error::{CloudErrorResponse, advice};
-use crate::error::{Cause, Operation, Rejection, StorageError};
-
-/// Formats the advice for an error as the end of a sentence, or returns an empty string.
-pub(crate) fn advised(error: &(dyn std::error::Error + 'static)) -> String {
-    advice(error).map(|advice| format!(": {advice}")).unwrap_or_default()
-}
+use super::plain_error::plain_cause;
+use crate::error::{Operation, Rejection, StorageError};
 
 /// Converts an error of the store. Explicit refusals are `Rejected`; everything else is `Unavailable`.
 pub(super) fn translate(operation: Operation, key: &ObjectKey, error: object_store::Error) -> StorageError {
@@ -49,10 +43,7 @@ pub(crate) fn without_object(operation: Operation, error: object_store::Error) -
             )
         }),
     };
-    let cause: Cause = match CloudErrorResponse::in_error(&error) {
-        Some(response) => Arc::new(response),
-        None => Arc::new(error),
-    };
+    let cause = plain_cause(&error);
     if is_refusal {
         StorageError::Rejected { operation, source: Rejection::Refused(cause) }
     } else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 
-use super::error::{advised, without_object};
+use super::error::without_object;
 use super::local::LocalError;
 use crate::error::{Operation, StorageError};
 use crate::key;
@@ -30,7 +30,7 @@ pub enum BackendError {
     #[error(transparent)]
     Local(#[from] LocalError),
     /// The store is unavailable, or refused a request.
-    #[error("failed to open the store{}", advised(.0))]
+    #[error("failed to open the store")]
     Store(#[from] StorageError),
     #[error("the store cannot be used: {0}")]
     Format(#[from] OtherFormat),

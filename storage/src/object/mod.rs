@@ -4,7 +4,6 @@
 //! log are stored beside the objects, as [`Segments`], and so are the [`ClusterObjects`].
 
 mod audit_log_segments;
-mod cloud_error;
 mod cluster_objects;
 mod error;
 mod format_marker;
@@ -15,6 +14,7 @@ mod local;
 mod multipart_upload;
 mod one_writer_per_key;
 mod options;
+mod plain_error;
 mod read;
 mod stored_checksums;
 mod tier;
@@ -24,9 +24,10 @@ mod write;
 pub use crate::key::{BackupName, BackupPart, SegmentName};
 pub use audit_log_segments::{Segment, SegmentError, Segments};
 pub use cluster_objects::{Backup, ClusterObjects};
-pub(crate) use error::{advised, without_object};
+pub(crate) use error::without_object;
 pub use format_marker::BackendError;
 pub use local::LocalError;
 pub use options::Options;
+pub(crate) use plain_error::plain_cause;
 pub(crate) use tier::Bucket;
 pub use tier::ObjectTier;

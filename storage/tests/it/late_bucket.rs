@@ -102,7 +102,8 @@ async fn storage_opens_without_its_bucket_and_says_why() {
     let store = open_at("http://127.0.0.1:9".to_owned()).await.unwrap().store;
     let error = store.probe().await.unwrap_err();
     assert_eq!(error.kind(), StorageErrorKind::Unavailable);
-    assert!(format!("{error:?}").contains("the object store cannot be reached: correct the endpoint"), "{error:?}");
+    let expected = "/roadstead-store: Connection refused (the object store cannot be reached: correct the endpoint";
+    assert!(format!("{error:?}").contains(expected), "{error:?}");
 }
 
 #[tokio::test]

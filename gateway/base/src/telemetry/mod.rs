@@ -93,7 +93,11 @@ fn one_line(event: &[u8]) -> Cow<'_, str> {
 }
 
 fn default_filter() -> Targets {
-    Targets::new().with_default(Level::INFO).with_target("openraft", Level::ERROR)
+    // `object_store` logs each retry. The storage crate logs the requests that fail in the end.
+    Targets::new()
+        .with_default(Level::INFO)
+        .with_target("openraft", Level::ERROR)
+        .with_target("object_store", Level::WARN)
 }
 
 /// Parses a filter such as `info,roadstead_gateway=debug`: a default level, and levels for single targets.

@@ -83,7 +83,7 @@ impl BlobReader {
 }
 
 fn mark_unreadable(metadata: &MetadataCache, object: ObjectKey, error: &StorageError) {
-    if error.is_loss() {
+    if error.is_miss() {
         metadata.mark_unreadable(object);
     }
 }

@@ -185,7 +185,7 @@ impl Manifests {
             Ok(bytes) if Digest::of(digest.algorithm(), &bytes) == *digest => return Some(bytes.freeze()),
             Ok(_) => "the digest does not match".to_owned(),
             // An outage says nothing about the object.
-            Err(error) if !error.is_loss() => {
+            Err(error) if !error.is_miss() => {
                 warn!(object = %location.key, %error, "a recorded manifest cannot be read");
                 self.metadata.failures.read_failed(location.key, began.elapsed());
                 return None;

@@ -220,7 +220,7 @@ impl Scrubber {
     /// Reads the object and compares its digest. An outage of the store is an error, because it says nothing about the object.
     async fn is_intact(&self, object: &ReferencedObject, bytes_per_second: u64) -> Result<bool, StorageError> {
         match self.digest_matches(&object.object, object.stored.size, bytes_per_second).await {
-            Err(error) if error.is_loss() => Ok(false),
+            Err(error) if error.is_miss() => Ok(false),
             result => result,
         }
     }

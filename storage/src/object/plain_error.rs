@@ -1,0 +1,94 @@
+//! Rewrites an error of `object_store` as one line for operators: the request, the cause, and what to do.
+
+use roadstead_https::plain_error;
+
+use crate::error::{BodyError, Cause, with_causes};
+
+pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
+    let original = with_causes(error);
+    // An error response is a page of XML, of which two fields are useful. That of a proxy is HTML.
+    let (text, page) = original.split_at(original.find('<').unwrap_or(original.len()));
+    let code = field(page, "Code");
+    let (request, cause) = split_request(text).unzip();
+    let without_store = || Some(text.strip_prefix("Generic ")?.split_once(" error: ")?.1);
+    let cause = plain_error(cause.or_else(without_store).unwrap_or(text));
+    let parts = [request, Some(cause.trim_end_matches([' ', ':', '\n', '\u{feff}'])), code, field(page, "Message")];
+    let mut text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
+    // The circuit breaker repeats an earlier error, with its advice.
+    if let Some(advice) = code.and_then(advice_for_code).or_else(|| advice_for_text(&original))
+        && !text.contains(advice)
+    {
+        text = format!("{text} ({advice})");
+    }
+    BodyError::from(text).into()
+}
+
+/// Splits `Error performing GET URL in 1s, after 3 retries - CAUSE`. The query is left out, because it may contain a token.
+fn split_request(text: &str) -> Option<(&str, &str)> {
+    let (request, cause) = text.split_once(" - ")?;
+    let (request, _) = request.rsplit_once("Error performing ")?.1.split_once(" in ")?;
+    Some((request.split('?').next()?, cause))
+}
+
+/// The first line of an element.
+fn field<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
+    rest.split_once(&format!("</{name}>"))?.0.trim().lines().next()
+}
+
+fn advice_for_code(code: &str) -> Option<&'static str> {
+    Some(match code {
+        "NoSuchBucket" | "ContainerNotFound" => "there is no such bucket: create it, or correct its name",
+        "InvalidAccessKeyId" => "the store does not know this access key id: correct it",
+        "SignatureDoesNotMatch" => {
+            "the store refuses the signature: the secret key is not that of the access key id, or the region is wrong"
+        }
+        "AuthenticationFailed" => "the store refuses the signature: the account key is not that of the account",
+        "AccessDenied" | "AuthorizationFailure" | "AuthorizationPermissionMismatch" => {
+            "the credentials lack a permission: grant those that docs/running/storage.md lists"
+        }
+        "RequestTimeTooSkewed" => "the clocks of this machine and of the store differ by too much: synchronise them",
+        "PermanentRedirect" | "AuthorizationHeaderMalformed" => "the bucket is in another region: correct the region",
+        _ => return None,
+    })
+}
+
+fn advice_for_text(text: &str) -> Option<&'static str> {
+    if text.contains("incorrectly configured region") {
+        advice_for_code("PermanentRedirect")
+    } else if text.contains("invalid peer certificate: UnknownIssuer") {
+        Some("set ca in the settings of the bucket")
+    } else if text.contains("169.254.169.254") {
+        Some("no credentials were found: set them in the configuration, or run on an instance that provides them")
+    } else if text.contains("dns error") || text.contains("Connection refused") {
+        Some("the object store cannot be reached: correct the endpoint, or start the store")
+    } else {
+        roadstead_https::advice(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text_of(response: &str) -> String {
+        let request = "Error performing PUT http://host/b/x?token=secret in 1.2ms";
+        let source = format!("{request} - Server returned non-2xx status code: {response}").into();
+        plain_cause(&object_store::Error::PermissionDenied { path: "x".to_owned(), source }).to_string()
+    }
+
+    #[test]
+    fn an_xml_response_becomes_one_line_with_advice() {
+        let response = "403 Forbidden: <?xml version=\"1.0\"?>\n<Error><Code>InvalidAccessKeyId</Code><Message>No such key\nId: \
+                        7</Message><StringToSign>AWS4-HMAC-SHA256</StringToSign></Error>";
+        assert_eq!(
+            text_of(response),
+            "PUT http://host/b/x: 403 Forbidden: InvalidAccessKeyId: No such key (the store does not know this access key id: correct it)"
+        );
+    }
+
+    #[test]
+    fn the_error_page_of_a_proxy_is_left_out() {
+        assert_eq!(text_of("502 Bad Gateway: <html>\n<h1>502</h1>"), "PUT http://host/b/x: 502 Bad Gateway");
+    }
+}
