@@ -14,7 +14,7 @@ use roadstead_cache::upkeep::store_space::SpaceManager;
 use roadstead_cache::upkeep::warm_up_schedule::WarmUpSchedule;
 use roadstead_cache::upkeep::{credential_alerts, daily_sweep, expiry_watch};
 use roadstead_proto::metadata::outcome::Changed;
-use roadstead_records::audit::AuditRetention;
+use roadstead_records::audit::{AuditRetention, AuditTasks};
 use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -23,6 +23,9 @@ use super::fetch_services::FetchServices;
 use super::services::{Services, TaskInputs};
 
 /// Starts all tasks. They run until `stop`.
+///
+/// It is inlined into the crate of the program, which the profile `release` does not optimise. That shortens the first build.
+#[inline]
 pub(super) fn start(
     services: &Services,
     inputs: TaskInputs,
@@ -30,7 +33,7 @@ pub(super) fn start(
     stop: &CancellationToken,
 ) -> TaskTracker {
     let Services { meta, keyring, clock_check, fetch, .. } = services;
-    let FetchServices { session, snapshots, recorder, clock, metadata, .. } = fetch;
+    let FetchServices { session, snapshots, clock, metadata, .. } = fetch;
     let tasks = TaskTracker::new();
     // Boxed, so that tokio's task code is compiled only once for all of them.
     let spawn = |task: BoxFuture<'static, ()>| drop(tasks.spawn(task));
@@ -40,8 +43,6 @@ pub(super) fn start(
     spawn(Box::pin(
         Arc::clone(snapshots).watch(update_caches(Arc::clone(snapshots), Arc::clone(metadata), lister), stop.clone()),
     ));
-    spawn(Box::pin(Arc::clone(&services.usage).run(stop.clone())));
-    spawn(Box::pin(Arc::clone(recorder).run(stop.clone())));
     spawn(Box::pin(renew_passwords(services, stop.clone())));
 
     // Work that is done once.
@@ -49,11 +50,7 @@ pub(super) fn start(
     spawn(Box::pin(load_known_repositories(services, stop.clone())));
 
     // Record and report.
-    spawn(Box::pin(Arc::clone(&services.stories).run(stop.clone())));
-    // The statistics stop after the audit log, whose writer counts the last requests.
-    let counted = CancellationToken::new();
-    spawn(Box::pin(inputs.audit_tasks.run(stop.clone(), counted.clone())));
-    spawn(Box::pin(Arc::clone(&services.statistics).run(counted)));
+    recording_tasks(services, inputs.audit_tasks, stop).into_iter().for_each(spawn);
     spawn(Box::pin(credential_alerts::run(
         inputs.refusals,
         Arc::clone(&services.audit),
@@ -75,6 +72,19 @@ pub(super) fn start(
     spawn(Box::pin(space_manager(services, inputs.audit_retention).run(stop.clone())));
     spawn(Box::pin(warm_up_schedule(services).run(stop.clone())));
     tasks
+}
+
+/// The tasks whose work grows with the pulls. They are compiled in this crate, which is optimised.
+fn recording_tasks(services: &Services, audit: AuditTasks, stop: &CancellationToken) -> [BoxFuture<'static, ()>; 5] {
+    // The statistics stop after the audit log, whose writer counts the last requests.
+    let counted = CancellationToken::new();
+    [
+        Box::pin(Arc::clone(&services.usage).run(stop.clone())),
+        Box::pin(Arc::clone(&services.fetch.recorder).run(stop.clone())),
+        Box::pin(Arc::clone(&services.stories).run(stop.clone())),
+        Box::pin(audit.run(stop.clone(), counted.clone())),
+        Box::pin(Arc::clone(&services.statistics).run(counted)),
+    ]
 }
 
 /// Applies a change of the metadata to the caches in memory. `None` means that changes were missed.

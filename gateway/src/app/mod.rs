@@ -25,6 +25,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tracing::{error, info, warn};
 
@@ -199,9 +200,9 @@ fn serve_peers(services: &Services, incoming: Incoming, stop: CancellationToken)
         guard: Guard::of(identity),
     };
     let incoming = listen::accept(incoming, identity.cloned(), CancellationToken::new());
-    let router = listen::server().add_service(PeerServer::new(service));
+    let routes = Routes::new(PeerServer::new(service));
     tokio::spawn(async move {
-        if let Err(error) = router.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await {
+        if let Err(error) = listen::serve(routes, incoming, Box::pin(stop.cancelled_owned())).await {
             error!(%error, "the peer listener failed: other gateways cannot follow the downloads of this one");
         }
     })

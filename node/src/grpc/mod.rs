@@ -20,6 +20,7 @@ use roadstead_rpc::pb::raft::v1::raft_server::RaftServer;
 use roadstead_rpc::{Connection, Guard, Identity, listen};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 
 use crate::Node;
@@ -69,7 +70,7 @@ pub async fn serve_through<IO: Connection>(
     let service = Service { node: Arc::clone(&node), guard, closing: closing.clone() };
     let raft = RaftServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let admin = AdminServer::new(service);
-    let router = listen::server().add_service(meta).add_service(lease).add_service(raft).add_service(admin);
+    let routes = Routes::new(meta).add_service(lease).add_service(raft).add_service(admin);
     let incoming = listen::accept(incoming, identity, close_connections.clone());
     let close = async {
         stop.cancelled().await;
@@ -81,5 +82,5 @@ pub async fn serve_through<IO: Connection>(
             close_connections.cancel();
         });
     };
-    router.serve_with_incoming_shutdown(incoming, close).await
+    listen::serve(routes, incoming, Box::pin(close)).await
 }

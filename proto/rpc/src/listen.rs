@@ -2,10 +2,12 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use roadstead_proto::limits;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::Server;
 
 use crate::connection::{Connection, PeerConnection};
@@ -24,6 +26,15 @@ pub fn server() -> Server {
         .http2_max_pending_accept_reset_streams(Some(RPC_CANCELLED_CALLS_MAX))
         .initial_stream_window_size(limits::RPC_STREAM_WINDOW)
         .initial_connection_window_size(limits::RPC_CONNECTION_WINDOW)
+}
+
+/// Serves `routes` until `stop` ends and the running calls have finished. It is not generic, so that the server is compiled only once.
+pub fn serve<'a>(
+    routes: Routes,
+    incoming: BoxStream<'static, io::Result<PeerConnection>>,
+    stop: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, Result<(), tonic::transport::Error>> {
+    Box::pin(server().add_routes(routes).serve_with_incoming_shutdown(incoming, stop))
 }
 
 /// Accepts connections: by mutual TLS if there is an `identity`, otherwise in plain text. Cancelling `close` closes all connections.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::limits::concurrency::Requesters;
@@ -73,35 +74,38 @@ impl DigestResolver {
     }
 
     /// Gets a manifest from the store, another region or an upstream, although it may be in memory.
-    pub(super) async fn look_up(
-        &self,
-        permit: &Permit,
-        digest: &Digest,
-        requesters: &Requesters,
+    pub(super) fn look_up<'a>(
+        &'a self,
+        permit: &'a Permit,
+        digest: &'a Digest,
+        requesters: &'a Requesters,
         is_probe: bool,
-    ) -> ResolveResult {
-        let registry = permit.registry();
-        let repository = permit.repository();
-        let lookup = match self.metadata.look_up(registry, repository, digest).await {
-            Ok(lookup) => lookup,
-            Err(error) => {
-                warn!(%error, %repository, %digest, "cannot look up a manifest in the metadata; the upstreams are asked");
-                DigestLookup::default()
+    ) -> BoxFuture<'a, ResolveResult> {
+        Box::pin(async move {
+            let registry = permit.registry();
+            let repository = permit.repository();
+            let lookup = match self.metadata.look_up(registry, repository, digest).await {
+                Ok(lookup) => lookup,
+                Err(error) => {
+                    warn!(%error, %repository, %digest, "cannot look up a manifest in the metadata; the upstreams are asked");
+                    DigestLookup::default()
+                }
+            };
+            for (view, content) in &lookup.known {
+                if let Some(resolved) = self.load_cached(permit, view, digest, content).await {
+                    return Ok(resolved);
+                }
             }
-        };
-        for (view, content) in &lookup.known {
-            if let Some(resolved) = self.load_cached(permit, view, digest, content).await {
-                return Ok(resolved);
+            for (view, _) in &lookup.elsewhere.with_access {
+                if let Some(manifest) = self.manifests.copy(permit.group(), view, repository, digest).await {
+                    return Ok(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Copied));
+                }
             }
-        }
-        for (view, _) in &lookup.elsewhere.with_access {
-            if let Some(manifest) = self.manifests.copy(permit.group(), view, repository, digest).await {
-                return Ok(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Copied));
-            }
-        }
-        trace::step(steps::not_cached);
-        let candidates = self.metadata.likely_first(registry, repository, digest, &lookup);
-        ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, is_probe)).await
+            trace::step(steps::not_cached);
+            let candidates = self.metadata.likely_first(registry, repository, digest, &lookup);
+            ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, is_probe))
+                .await
+        })
     }
 
     async fn ask(

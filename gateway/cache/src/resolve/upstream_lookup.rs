@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use roadstead_access::authorization::Permit;
 use roadstead_base::limits::concurrency::Requesters;
 use roadstead_base::single_flight::SingleFlight;
@@ -34,23 +35,25 @@ pub(super) struct UpstreamLookups {
 
 impl UpstreamLookups {
     /// Joins the running upstream lookup of a tag, or starts one. Confirmations up to `newer_than` do not count.
-    pub(super) async fn join(
-        &self,
-        permit: &Permit,
-        state: &Arc<TagState>,
+    pub(super) fn join<'a>(
+        &'a self,
+        permit: &'a Permit,
+        state: &'a Arc<TagState>,
         newer_than: Option<Timestamp>,
-    ) -> ResolveResult {
-        let key = LookupKey::new(permit, Reference::Tag(state.tag.clone()), self.copies.metadata.last_purge());
-        let copies = Arc::clone(&self.copies);
-        let timeout = self.timeout;
-        let requester = permit.requester();
-        let permit = permit.clone();
-        let state = Arc::clone(state);
-        let run = move |requesters| async move {
-            let first = TagRequest { copies: &copies, permit: &permit, state: &state, position: 0, newer_than };
-            look_up(first, &Deadline::of(&requesters, timeout)).await
-        };
-        joined_result(self.running.run_for(requester, key, run).await)
+    ) -> BoxFuture<'a, ResolveResult> {
+        Box::pin(async move {
+            let key = LookupKey::new(permit, Reference::Tag(state.tag.clone()), self.copies.metadata.last_purge());
+            let copies = Arc::clone(&self.copies);
+            let timeout = self.timeout;
+            let requester = permit.requester();
+            let permit = permit.clone();
+            let state = Arc::clone(state);
+            let run = move |requesters| async move {
+                let first = TagRequest { copies: &copies, permit: &permit, state: &state, position: 0, newer_than };
+                look_up(first, &Deadline::of(&requesters, timeout)).await
+            };
+            joined_result(self.running.run_for(requester, key, run).await)
+        })
     }
 
     /// Looks up a tag without earlier answers. It joins no running lookup, which may have asked before the tag moved.
@@ -80,33 +83,35 @@ impl UpstreamLookups {
 }
 
 /// Asks the upstreams in order. If that fails, the cached copy is served.
-async fn look_up(first: TagRequest<'_>, deadline: &Deadline) -> ResolveResult {
-    let TagRequest { copies, permit, state, .. } = first;
-    let upstreams = &permit.registry().upstreams;
-    let asked_at = copies.clock.now();
-    let found = ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
-        let request = TagRequest { position, ..first };
-        // If its faults are skipped, half of the time is left for the next upstream.
-        let has_next = may_be_skipped(view) && position + 1 < upstreams.len();
-        let answer = request.ask(&if has_next { deadline.half() } else { deadline.clone() }).await;
-        if let Ok(UpstreamAnswer::Here(_)) = answer {
-            // Later pulls ask the higher upstreams again in the background, also those that were skipped after a fault.
-            for (view, cached) in &state.upstreams[..position] {
-                cached.set_absence(
-                    permit.registry_id(),
-                    Absence { upstream: view.upstream.id, asked_at, times: 1 },
-                    permit.registry().registry.routing,
-                );
+fn look_up<'a>(first: TagRequest<'a>, deadline: &'a Deadline) -> BoxFuture<'a, ResolveResult> {
+    Box::pin(async move {
+        let TagRequest { copies, permit, state, .. } = first;
+        let upstreams = &permit.registry().upstreams;
+        let asked_at = copies.clock.now();
+        let found = ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
+            let request = TagRequest { position, ..first };
+            // If its faults are skipped, half of the time is left for the next upstream.
+            let has_next = may_be_skipped(view) && position + 1 < upstreams.len();
+            let answer = request.ask(&if has_next { deadline.half() } else { deadline.clone() }).await;
+            if let Ok(UpstreamAnswer::Here(_)) = answer {
+                // Later pulls ask the higher upstreams again in the background, also those that were skipped after a fault.
+                for (view, cached) in &state.upstreams[..position] {
+                    cached.set_absence(
+                        permit.registry_id(),
+                        Absence { upstream: view.upstream.id, asked_at, times: 1 },
+                        permit.registry().registry.routing,
+                    );
+                }
             }
+            with_own_copy(request, answer).await
+        });
+        match found.await {
+            Err(error) if is_outage(&error) => match copies.fallback_copy(permit, state).await {
+                Some(copy) => Ok(serve_stale(first, copy, Some(&error))),
+                None if state.lacks_signature().is_some() => Err(FetchError::NotFound),
+                None => Err(error),
+            },
+            found => found,
         }
-        with_own_copy(request, answer).await
-    });
-    match found.await {
-        Err(error) if is_outage(&error) => match copies.fallback_copy(permit, state).await {
-            Some(copy) => Ok(serve_stale(first, copy, Some(&error))),
-            None if state.lacks_signature().is_some() => Err(FetchError::NotFound),
-            None => Err(error),
-        },
-        found => found,
-    }
+    })
 }

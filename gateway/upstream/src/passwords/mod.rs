@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::metadata::configuration_watch::Snapshots;
@@ -110,35 +111,37 @@ impl Passwords {
     }
 
     /// Renews the passwords of all upstreams when they are due, also without pulls. Never returns.
-    pub async fn run(self: &Arc<Self>, snapshots: &Snapshots, metrics: &UpstreamMetrics) {
-        let is_renewed = |view: &Arc<UpstreamView>| view.upstream.settings.auth.method != AuthMethod::Password;
-        loop {
-            let mut failing = BTreeMap::new();
-            for view in snapshots.current().upstreams().filter(|view| is_renewed(view)) {
-                let account = self.accounts.get_or_default(&view.source);
-                let PasswordState { renew_at, failure, .. } = account.state();
-                let now = self.clock.monotonic();
-                if let Some((_, cause)) = failure {
-                    let failure = (view.upstream.group, view.source.clone(), now, UpstreamFault::NotRenewed(cause));
-                    failing.insert(view.upstream.id, failure);
+    pub fn run<'a>(self: &'a Arc<Self>, snapshots: &'a Snapshots, metrics: &'a UpstreamMetrics) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let is_renewed = |view: &Arc<UpstreamView>| view.upstream.settings.auth.method != AuthMethod::Password;
+            loop {
+                let mut failing = BTreeMap::new();
+                for view in snapshots.current().upstreams().filter(|view| is_renewed(view)) {
+                    let account = self.accounts.get_or_default(&view.source);
+                    let PasswordState { renew_at, failure, .. } = account.state();
+                    let now = self.clock.monotonic();
+                    if let Some((_, cause)) = failure {
+                        let failure = (view.upstream.group, view.source.clone(), now, UpstreamFault::NotRenewed(cause));
+                        failing.insert(view.upstream.id, failure);
+                    }
+                    if renew_at <= now
+                        && let Ok(renewal) = Arc::clone(&account.renewal).try_lock_owned()
+                    {
+                        let (passwords, view) = (Arc::clone(self), Arc::clone(view));
+                        tokio::spawn(async move {
+                            passwords.renew(&view, &account).await;
+                            drop(renewal);
+                        });
+                    }
                 }
-                if renew_at <= now
-                    && let Ok(renewal) = Arc::clone(&account.renewal).try_lock_owned()
-                {
-                    let (passwords, view) = (Arc::clone(self), Arc::clone(view));
-                    tokio::spawn(async move {
-                        passwords.renew(&view, &account).await;
-                        drop(renewal);
-                    });
+                for upstream in self.failing.load().keys().chain(failing.keys()) {
+                    metrics.renewal_fails(*upstream, failing.contains_key(upstream));
                 }
+                self.failing.store(Arc::new(failing));
+                snapshots.wait_until(|snapshot| snapshot.upstreams().any(is_renewed)).await;
+                tokio::time::sleep(CHECK_EVERY).await;
             }
-            for upstream in self.failing.load().keys().chain(failing.keys()) {
-                metrics.renewal_fails(*upstream, failing.contains_key(upstream));
-            }
-            self.failing.store(Arc::new(failing));
-            snapshots.wait_until(|snapshot| snapshot.upstreams().any(is_renewed)).await;
-            tokio::time::sleep(CHECK_EVERY).await;
-        }
+        })
     }
 
     async fn renew(&self, view: &UpstreamView, account: &Account) {

@@ -4,6 +4,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, OnceLock};
 
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use http::header::{ACCEPT_ENCODING, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_base::http_exchange::{HttpResponse, ReferredBy};
@@ -100,52 +101,58 @@ impl<'a> UpstreamRequest<'a> {
         }
     }
 
-    /// Sends the request and counts its outcome.
-    pub(crate) async fn send(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
-        let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
-        let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
-        let is_resume = self.kind == "blob_get" && self.headers.contains_key(RANGE);
-        let name = &view.upstream.settings.name;
-        trace::step(|| steps::asked(name));
-        let admitted = client.breakers.admit_after_probe(view, circuit, subject, is_resume, &*client.clock).await;
-        let counter = client.counter(view, &self.deadline.initiator());
-        let breaker_guard = admitted.inspect_err(|fault| {
-            client.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
-            counter.paused();
-            trace::step(|| fault.step(name));
-        })?;
-        let time_left = self.deadline.remaining();
-        // The token endpoint has a timeout of its own, because other requests may wait for the same token.
-        let mut answer = self.deadline.limit(self.exchange(client, view)).await.flatten();
-        let waited = time_left.saturating_sub(self.deadline.remaining());
-        if matches!(answer, Ok(_) | Err(UpstreamFault::Timeout(_))) {
-            client.metrics.waited_for_headers(view.upstream.id, waited);
-        }
-        counter.answered(self.kind, &mut answer, waited);
-        match &mut answer {
-            Err(fault) if !self.counts_against_upstream(fault) => drop(breaker_guard),
-            // The body of a blob may take hours, and its readers handle its faults. The GET of a manifest ends with its body.
-            Ok(UpstreamAnswer::Here(response)) if self.kind == "manifest_get" && self.purpose == Purpose::Pull => {
-                let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
-                let deadline = self.deadline.clone();
-                response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
+    /// Sends the request and counts its outcome. Boxed, so that only this crate compiles it.
+    pub(crate) fn send<'s>(
+        &'s self,
+        client: &'s UpstreamClient,
+        view: &'s UpstreamView,
+    ) -> BoxFuture<'s, RequestResult> {
+        Box::pin(async move {
+            let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
+            let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
+            let is_resume = self.kind == "blob_get" && self.headers.contains_key(RANGE);
+            let name = &view.upstream.settings.name;
+            trace::step(|| steps::asked(name));
+            let admitted = client.breakers.admit_after_probe(view, circuit, subject, is_resume, &*client.clock).await;
+            let counter = client.counter(view, &self.deadline.initiator());
+            let breaker_guard = admitted.inspect_err(|fault| {
+                client.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+                counter.paused();
+                trace::step(|| fault.step(name));
+            })?;
+            let time_left = self.deadline.remaining();
+            // The token endpoint has a timeout of its own, because other requests may wait for the same token.
+            let mut answer = self.deadline.limit(self.exchange(client, view)).await.flatten();
+            let waited = time_left.saturating_sub(self.deadline.remaining());
+            if matches!(answer, Ok(_) | Err(UpstreamFault::Timeout(_))) {
+                client.metrics.waited_for_headers(view.upstream.id, waited);
             }
-            answer => breaker_guard.finish(answer, client.clock.monotonic()),
-        }
-        match &answer {
-            Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
-            // `ask_in_order` adds this step, also for an answer that is remembered.
-            Ok(UpstreamAnswer::NotHere(_)) => {}
-            Err(_) if self.purpose == Purpose::Probe => {}
-            Err(fault) => trace::step(|| fault.step(name)),
-        }
-        let outcome = match &answer {
-            Ok(UpstreamAnswer::Here(_)) => "here",
-            Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
-            Err(fault) => fault.exact_reason(),
-        };
-        client.metrics.request(view.upstream.id, self.kind, outcome);
-        answer
+            counter.answered(self.kind, &mut answer, waited);
+            match &mut answer {
+                Err(fault) if !self.counts_against_upstream(fault) => drop(breaker_guard),
+                // The body of a blob may take hours, and its readers handle its faults. The GET of a manifest ends with its body.
+                Ok(UpstreamAnswer::Here(response)) if self.kind == "manifest_get" && self.purpose == Purpose::Pull => {
+                    let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
+                    let deadline = self.deadline.clone();
+                    response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
+                }
+                answer => breaker_guard.finish(answer, client.clock.monotonic()),
+            }
+            match &answer {
+                Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
+                // `ask_in_order` adds this step, also for an answer that is remembered.
+                Ok(UpstreamAnswer::NotHere(_)) => {}
+                Err(_) if self.purpose == Purpose::Probe => {}
+                Err(fault) => trace::step(|| fault.step(name)),
+            }
+            let outcome = match &answer {
+                Ok(UpstreamAnswer::Here(_)) => "here",
+                Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
+                Err(fault) => fault.exact_reason(),
+            };
+            client.metrics.request(view.upstream.id, self.kind, outcome);
+            answer
+        })
     }
 
     /// Sends HTTP requests until one has the final answer.
