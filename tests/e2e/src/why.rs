@@ -75,6 +75,9 @@ async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
             if *cause == "upstream_unavailable" {
                 assert_eq!(world.why("reader", &printed), *cause);
             }
+            if matches!(*cause, "rule" | "not_found") {
+                world.builds_fail_by(case, cause);
+            }
         }
     });
 }
@@ -217,6 +220,15 @@ impl World {
         let printed = failed(&self.sandbox.output(&format!("docker pull {}", case.name)));
         assert_eq!(self.why("maintainer", &printed), cause, "{printed}");
         printed
+    }
+
+    /// Builds an image from that of the case, with Docker's legacy builder and with BuildKit.
+    fn builds_fail_by(&self, case: &Case, cause: &str) {
+        self.sandbox.write("build/Dockerfile", &format!("FROM {}\nRUN make\n", case.name));
+        for buildkit in [0, 1] {
+            let log = failed(&self.sandbox.output(&format!("DOCKER_BUILDKIT={buildkit} docker build build")));
+            assert_eq!(self.why("maintainer", &log), cause, "{log}");
+        }
     }
 
     /// The cause that `roadstead why` finds for a text.

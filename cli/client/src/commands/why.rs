@@ -70,7 +70,7 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
     let why = api.call("find the cause", v1::WHY.fields(&query)).await?;
     let is_list = task.terms.is_empty();
     let is_found = is_list || why.cause.is_some();
-    let mut text = if is_list { list(&why) } else { answer(&why) };
+    let mut text = if is_list { list(&why) } else { answer(&why, &task.terms) };
     if !why.is_complete {
         text.push_str("\nThe metadata has no quorum, so the newest requests at other gateways are missing.\n");
     }
@@ -107,25 +107,26 @@ fn list(why: &Why) -> String {
     )
 }
 
-fn answer(why: &Why) -> String {
+fn answer(why: &Why, terms: &SearchTerms) -> String {
     let Some((story, others)) = why.stories.split_first() else {
         return paragraph(0, &why.summary) + &paragraph(0, &why.advice);
     };
-    let outcome = if story.failed { "The pull failed." } else { "The client got what it requested." };
+    let outcome = match story.failed {
+        true if terms.has_no_error() => "The log shows no failed pull. Another pull of its image failed.",
+        true => "The pull failed.",
+        false => "The client got what it requested.",
+    };
     let mut text = paragraph(0, &format!("{outcome} {}", why.summary)) + &paragraph(0, &why.advice);
-    if !why.is_certain {
+    if !why.is_certain && !terms.has_no_error() {
         text.push_str("This is the newest request that fits the text. It may be of another pull.\n");
     }
     let by = story.principal.as_ref().map(|name| format!(" from {}", cell(name))).unwrap_or_default();
     let from = story.client.as_ref().map(|address| format!(" ({})", cell(address))).unwrap_or_default();
     let _ = write!(
         text,
-        "\nRequest {} for the {} of {}\ncame{by}{from} to gateway {} at {} UTC:\n\n{}",
-        cell(&story.request_id),
-        cell(&story.operation),
-        image(story),
-        cell(&story.gateway),
-        time(&story.at),
+        "\n{}{}\n{}",
+        paragraph(0, &format!("Request {} for the {} of {}", story.request_id, story.operation, image(story))),
+        paragraph(0, &format!("came{by}{from} to gateway {} at {} UTC:", story.gateway, time(&story.at))),
         outline(story),
     );
     if let Some(trace) = &story.trace_id {

@@ -261,7 +261,8 @@ impl Permit {
     pub fn steps(&self) -> Vec<Step> {
         let allowed = steps::allowed(self.registry.upstreams.iter().map(|view| view.upstream.settings.name.as_str()));
         let replaced = self.replaced.as_deref().map(|Replaced { repository, tag, rule, .. }| {
-            steps::replaced(repository.as_str(), &tagged(&self.repository, tag.as_ref()), *rule)
+            let host = self.namespace.as_ref().map(|host| format!("{}/", host.as_str())).unwrap_or_default();
+            steps::replaced(repository.as_str(), &(host + &tagged(&self.repository, tag.as_ref())), *rule)
         });
         replaced.into_iter().chain([allowed]).chain(self.denial().map(steps::excluded)).collect()
     }

@@ -134,7 +134,7 @@ async fn explain_why_and_the_audit_log_show_both_names() {
 
     office.add_rule("replace library/python:3.9 with dhi.io/python:4").await;
     assert_eq!(office.request_as(SHOP, "library/python/manifests/3.9").await.status, 404);
-    let step = "Rule 1 of the registry replaces library/python with python:4.";
+    let step = "Rule 1 of the registry replaces library/python with dhi.io/python:4.";
     let why = async || office.admin().get("/api/v1/why?text=library/python:3.9").await.body;
     eventually("the story names both", async || why().await["stories"][0]["steps"][0]["text"] == step).await;
 }

@@ -125,6 +125,9 @@ impl<'a> WhyPage<'a> {
         self.headline = match self.story {
             _ if cause == Cause::Slow => "The pull worked, but it was slow.".to_owned(),
             Some(story) if !story.failed => format!("The pull worked, although {reason}."),
+            Some(_) if SearchTerms::of(self.visit.query.text("q")).has_no_error() => {
+                format!("The log shows no failed pull. Another pull of its image failed because {reason}.")
+            }
             _ => format!("The pull failed because {reason}."),
         };
         advice.unwrap_or_else(|| cause.general_advice(&why.summary)).clone_into(&mut self.advice);
@@ -223,7 +226,9 @@ fn image(story: &Story) -> Option<ImageName> {
         Some(tag) => format!("{repository}:{tag}"),
         None => repository.clone(),
     };
-    Some(ImageName::new(name).linked(story.registry_id))
+    let name = ImageName::new(name);
+    // A wrong address may name the registry of another group, whose pages the visitor cannot open.
+    Some(if story.cause == Cause::InvalidRequest { name } else { name.linked(story.registry_id) })
 }
 
 fn sign(stage: &Stage) -> Sign {

@@ -121,7 +121,7 @@ impl NetworkReach {
 
 /// The host name has no address.
 #[derive(Debug, thiserror::Error)]
-#[error("{UNRESOLVED}: {0}")]
+#[error("{UNRESOLVED}: {}", .0.to_string().trim_start_matches("failed to lookup address information: "))]
 pub(super) struct Unresolved(#[from] io::Error);
 
 impl NetworkPolicy {

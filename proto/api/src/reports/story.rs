@@ -209,7 +209,7 @@ impl Cause {
                 "Nothing of it was stored. Pull again; if it repeats, the upstream or a proxy in front of it has a damaged copy."
             }
             Self::NotFound => {
-                "Check the name and the tag. A private image is also not found if the upstream's account may not read it."
+                "Check the registry's prefix, the name and the tag. A private image is also not found if the upstream's account may not read it."
             }
             Self::Rule => "Pull another image, or ask a maintainer of the group that owns the rule.",
             Self::SignIn => "Run `docker login` with a valid token. An admin can create one.",

@@ -28,7 +28,7 @@ enum Symptom {
 const SYMPTOMS: [(Symptom, &[&str]); 11] = [
     (Symptom::OfClient(Cause::ClientDiskFull), &["no space left on device", "disk quota exceeded"]),
     (Symptom::Status(401), &["401 unauthorized", "unauthorized:"]),
-    (Symptom::Status(403), &["403 forbidden", "may not be pulled"]),
+    (Symptom::Status(403), &["403 forbidden", "may not be pulled", "pull access denied for"]),
     (Symptom::Status(404), &["manifest unknown", "manifest_unknown", ": not found", "404 not found"]),
     (Symptom::Status(429), &["429 too many requests", "toomanyrequests"]),
     (Symptom::Status(502), &["502 bad gateway", "502 (bad gateway)"]),
@@ -64,6 +64,11 @@ const CLIENT_PHRASES: [&str; 10] = [
     "blob",
 ];
 
+/// What the errors of Docker Hub have. The first phrase stands for all in the text form.
+const DOCKER_HUB_PHRASES: [&str; 2] = ["registry-1.docker.io", "docker.com/increase-rate-limit"];
+
+const NO_ERROR: &str = "(no error)";
+
 /// The terms of a search for stories. Their text form contains nothing else of the original text, which may have secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SearchTerms {
@@ -71,6 +76,10 @@ pub struct SearchTerms {
     images: Vec<ImageReference>,
     digests: Vec<Digest>,
     symptoms: Vec<Symptom>,
+    /// The images are from a log that shows no failed pull.
+    has_no_error: bool,
+    /// The error is Docker Hub's and names nothing, as `docker pull` prints it after its mirror has failed.
+    is_from_docker_hub: bool,
 }
 
 /// Whether a text can be a request id.
@@ -112,6 +121,9 @@ fn images_in_line(line: &str) -> Vec<String> {
         // A step of a build, such as `Step 1/4 : FROM alpine`.
         [step, "FROM", word] if step.contains('/') => Some(word.to_owned()),
         ["FROM", option, word] if option.starts_with("--platform") => Some(word.to_owned()),
+        // `COPY --from=IMAGE` in Docker's legacy builder.
+        ["flag", "value", word] if line.contains("invalid from flag") => Some(word.to_owned()),
+        ["denied", "for", word] if line.contains("pull access denied") => Some(word.to_owned()),
         [_, "image" | "manifest" | "reference", word]
         | ["manifest" | "metadata", "for", word]
         | ["to", "solve", word]
@@ -229,12 +241,18 @@ impl SearchTerms {
         });
         let lower = text.to_lowercase();
         let symptoms = SYMPTOMS.iter().filter(|symptom| lower.lines().any(|line| shows(line, symptom)));
-        Self {
+        let images = most_exact(last(images));
+        let is_log = failed.is_none() && text.contains('\n');
+        let terms = Self {
+            has_no_error: !images.is_empty() && (is_log || text.contains(NO_ERROR)),
+            is_from_docker_hub: false,
             request_ids: last(request_ids.map(str::to_owned)),
-            images: most_exact(last(images)),
+            images,
             digests: last(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms.map(|(symptom, _)| *symptom).collect(),
-        }
+        };
+        let names_hub = DOCKER_HUB_PHRASES.iter().any(|phrase| lower.contains(phrase));
+        Self { is_from_docker_hub: names_hub && !terms.is_specific() && !terms.symptoms.is_empty(), ..terms }
     }
 
     /// Reads the prefixes of registries in the names of the images.
@@ -256,8 +274,18 @@ impl SearchTerms {
         let may_be_foreign = self.request_ids.is_empty()
             && self.images.iter().all(|image| image.registry.is_none())
             && matches!(self.cause_at_client(), None | Some(Cause::ClientConnection));
-        (may_be_foreign && !self.images.is_empty() && !self.symptoms.is_empty())
+        (may_be_foreign && (!self.images.is_empty() || self.is_from_docker_hub) && !self.symptoms.is_empty())
             .then(|| Self { images: self.images.clone(), ..Self::default() })
+    }
+
+    /// Whether the text is a log that names images, but shows no failed pull.
+    pub fn has_no_error(&self) -> bool {
+        self.has_no_error
+    }
+
+    /// Whether the text is an error of Docker Hub that names no image.
+    pub fn is_from_docker_hub(&self) -> bool {
+        self.is_from_docker_hub
     }
 
     pub fn is_empty(&self) -> bool {
@@ -303,9 +331,10 @@ impl SearchTerms {
         self.images.iter().any(|image| image.repository.as_str() == request_id)
     }
 
-    /// Whether a story that fits is of the pull that the text is about. It is not, if the text names another request.
+    /// Whether a story that fits is of the pull that the text is about. It is not, if the text names another request or no error.
     pub fn identify(&self, story: &Story) -> bool {
-        self.names(story) || (self.request_ids.iter().all(|id| self.may_be_image(id)) && self.have_content_of(story))
+        let may_be_meant = !self.has_no_error && self.request_ids.iter().all(|id| self.may_be_image(id));
+        self.names(story) || (may_be_meant && self.have_content_of(story))
     }
 
     /// Digests count only without images: the digest of an image is not that of its layer that failed.
@@ -381,6 +410,12 @@ impl fmt::Display for SearchTerms {
         }
         for digest in &self.digests {
             write!(f, "(digest {digest}) ")?;
+        }
+        if self.has_no_error {
+            write!(f, "{NO_ERROR} ")?;
+        }
+        if self.is_from_docker_hub {
+            write!(f, "{} ", DOCKER_HUB_PHRASES[0])?;
         }
         let mut symptoms = SYMPTOMS.iter().filter(|(symptom, _)| self.symptoms.contains(symptom));
         symptoms.try_for_each(|(_, phrases)| write!(f, "{} ", phrases[0]))

@@ -13,7 +13,7 @@ fn expanded(text: &str) -> String {
 }
 
 /// What clients print, and the terms in it.
-const TEXTS: [(&str, &str); 18] = [
+const TEXTS: [(&str, &str); 21] = [
     ("Error response from daemon: received unexpected HTTP status: 502 Bad Gateway", "502 bad gateway"),
     ("received unexpected HTTP status: 504 Gateway Timeout (request 1f)", "(request 1f) 504 gateway timeout"),
     (
@@ -45,6 +45,12 @@ const TEXTS: [(&str, &str); 18] = [
     (r#"Get "https://c:8080/v2/": x509: certificate signed by unknown authority"#, "/v2/: connection refused"),
     ("Copying blob #\nreading blob #: fetching blob: StatusCode: 502 (Bad Gateway)", "(digest #) 502 bad gateway"),
     ("Copying blob #\nunexpected EOF", "unexpected eof"),
+    ("pull access denied for node, repository does not exist", "(image node) 403 forbidden"),
+    ("invalid from flag value centos:7: unauthorized: authentication required", "(image centos:7) 401 unauthorized"),
+    (
+        r#"Error response from daemon: Get "https://registry-1.docker.io/v2/": dial tcp: no such host"#,
+        "registry-1.docker.io /v2/: connection refused",
+    ),
     ("#", "(digest #)"),
     ("alpine", "(request alpine) (image alpine)"),
     ("nothing of interest", ""),
@@ -127,6 +133,7 @@ fn a_story_that_fits_may_be_of_another_pull() {
     for (text, story, fits, is_identified) in [
         ("502 Bad Gateway", &of_tag, true, false),
         ("alpine", &of_tag, true, true),
+        ("STEP 1/2: FROM alpine:3\nSTEP 2/2: RUN make\n1 test failed", &of_tag, true, false),
         ("image library/alpine:3: 502 Bad Gateway (request 1f)", &of_tag, true, true),
         ("image library/alpine:3: 502 Bad Gateway (request lost)", &of_tag, true, false),
         ("reading blob #: 502 Bad Gateway", &of_layer, true, true),

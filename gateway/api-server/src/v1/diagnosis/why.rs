@@ -31,6 +31,8 @@ const ANONYMOUS_SEARCH_PAUSE: Duration = Duration::from_millis(200);
 /// A failure at the mirror explains the error of another registry only if it is this recent.
 const MIRROR_FAILURE_AGE: Duration = Duration::from_secs(3600);
 const WENT_ON: &str = " The client printed another error: after a mirror fails, it goes on to the next registry and reports only that one.";
+const NAME_THE_IMAGE: &str =
+    " The error is from Docker Hub and names no image: search for the image's name to be sure.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::WHY, why).or_anonymous(why_without_token)]
@@ -58,7 +60,9 @@ fn query_of(
 pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (FoundStories, bool) {
     let caller = &call.caller;
     query.group = (caller.role != Role::Admin).then_some(caller.group);
-    query.account = (caller.role == Role::Reader && !query.terms.is_specific()).then(|| account(caller));
+    if caller.role == Role::Reader && !query.terms.is_specific() {
+        query.account = Some(account(caller));
+    }
     let _slot = call.services.story_searches.take(&Some(caller.group)).await;
     call.services.stories.search(&query).await
 }
@@ -84,15 +88,22 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
 ) -> Why {
     let (found, is_complete) = search(query.clone()).await;
     let since = query.now.before(MIRROR_FAILURE_AGE);
-    if let Some(terms) = query.terms.at_mirror().filter(|_| found.stories.iter().all(|story| story.at < since)) {
-        let recent = StoryQuery { terms: terms.clone(), last_failures_since: Some(since), ..query.clone() };
-        let (found, is_complete) = search(recent).await;
+    let is_from_hub = query.terms.is_from_docker_hub();
+    let hint = if is_from_hub { NAME_THE_IMAGE } else { "" };
+    let has_recent = found.stories.iter().any(|story| story.at >= since);
+    if let Some(terms) = query.terms.at_mirror().filter(|_| is_from_hub || !has_recent) {
+        // Docker sends no token to a mirror.
+        let account = is_from_hub.then(|| ANONYMOUS.to_owned());
+        let recent = StoryQuery { terms: terms.clone(), account, last_failures_since: Some(since), ..query.clone() };
+        let (mut found, is_complete) = search(recent).await;
+        found.stories.retain(|story| !is_from_hub || story.account == ANONYMOUS);
         if !found.stories.is_empty() {
             let why = answer(&terms, found, is_complete, caller);
-            return Why { is_certain: false, advice: why.advice + WENT_ON, ..why };
+            return Why { is_certain: false, advice: why.advice + WENT_ON + hint, ..why };
         }
     }
-    answer(&query.terms, found, is_complete, caller)
+    let why = answer(&query.terms, found, is_complete, caller);
+    Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint, ..why }
 }
 
 async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStories, bool) {
@@ -138,15 +149,24 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
         first_at: count.first_at.into(),
     };
     let registry = stories.first().and_then(|story| story.registry).map(|id| id.0);
+    let advice = cause.map_or_else(|| without_cause.to_owned(), |cause| cause.advice(&summary, registry));
     Why {
         cause,
-        advice: cause.map_or_else(|| without_cause.to_owned(), |cause| cause.advice(&summary, registry)),
+        advice: stories.first().and_then(unknown_prefix).unwrap_or_default() + &advice,
         summary,
         is_certain,
         is_complete,
         stories: stories.into_iter().map(|story| shown(story, caller)).collect(),
         last_hour: causes.into_iter().map(count).collect(),
     }
+}
+
+/// The gateway reads a mistyped prefix as a part of the repository. `library` or a host after it gives it away.
+fn unknown_prefix(story: &story::Story) -> Option<String> {
+    let (first, rest) = story.repository.as_ref()?.as_str().split_once('/')?;
+    let (second, _) = rest.split_once('/')?;
+    (story.has_failed && !first.contains('.') && (second == "library" || second.contains('.')))
+        .then(|| format!("`{first}` was read as a part of the image's name. If it is meant as a prefix, correct it. "))
 }
 
 /// A story as a caller may see it.

@@ -102,6 +102,31 @@ async fn a_recent_failure_at_the_mirror_explains_the_error_of_the_next_registry(
 }
 
 #[tokio::test]
+async fn an_error_of_docker_hub_without_an_image_leads_to_the_last_anonymous_failure() {
+    let office = ManagementWorld::open().await;
+    office.reader().story(id(&office.world.get(&manifest("library/a", "1")).await)).await;
+    let error = "Error response from daemon: Get https://registry-1.docker.io/v2/: no such host";
+
+    let why = office.admin().why(error).await;
+    assert_eq!((&why["cause"], &why["is_certain"]), (&"not_found".into(), &false.into()));
+    // A reader finds the failures of other clients only by their image.
+    let why = office.reader().why(error).await;
+    assert_eq!((&why["stories"], &why["is_certain"]), (&json!([]), &false.into()));
+    assert!(why["advice"].to_string().contains("search for the image's name"), "{why}");
+}
+
+#[tokio::test]
+async fn a_mistyped_prefix_is_pointed_out() {
+    let office = ManagementWorld::open().await;
+    for (repository, is_suspected) in [("cii/library/a", true), ("team/project/a", false)] {
+        let answer = office.world.get(&manifest(repository, "1")).await;
+        office.reader().story(id(&answer)).await;
+        let advice = office.reader().why(id(&answer)).await["advice"].to_string();
+        assert_eq!(advice.contains("If it is meant as a prefix"), is_suspected, "{advice}");
+    }
+}
+
+#[tokio::test]
 async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
     pause_time();
     let timeouts = Timeouts { resume_pause_max: Duration::from_millis(2), ..Timeouts::default() };
