@@ -11,7 +11,8 @@ pub(super) fn title(subject: &str, loads: &[LoadResult]) -> String {
         return format!("{subject}: {}", settings(only));
     }
     let most = loads.iter().map(|result| result.load.runners).max().unwrap_or_default();
-    format!("{subject}: {} loads of up to {}", loads.len(), counted(most, "runners"))
+    let up_to = if loads.iter().all(|result| result.load.runners == most) { "" } else { "up to " };
+    format!("{subject}: {} loads of {up_to}{}", loads.len(), counted(most, "runners"))
 }
 
 fn settings(result: &LoadResult) -> String {

@@ -97,8 +97,12 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<Stri
         failed => format!(" Another {} failed.", number(failed as f64)),
     };
     let costs = |server: usize| loads.iter().flat_map(move |load| &load.servers[server].cost);
-    let [with, without] =
-        [0, 1].map(|server| bytes(costs(server).filter_map(|cost| cost.upstream_bytes).sum::<u64>() as f64));
+    // A load that is limited by time completes other numbers of pulls with and without the cache.
+    let [with, without] = [0, 1].map(|server| {
+        let sent = bytes(costs(server).filter_map(|cost| cost.upstream_bytes).sum::<u64>() as f64);
+        let completed = loads.iter().map(|load| load.servers[server].completed).sum::<u64>();
+        format!("{sent} for {} {}", number(completed as f64), loads[0].unit())
+    });
     let cache = if loads.iter().any(|result| result.load.warm) { "the warmed cache" } else { "the cache" };
     let link = match (link.total, link.per_connection) {
         (Some(total), _) => format!("The scenario limits it to {}/s.", bytes(total as f64)),
