@@ -71,6 +71,7 @@ async fn cloud_registries_get_the_sign_in_of_their_cloud() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_team_moves_to_a_hardened_image() {
     let installation = Installation::start().await;
+    installation.sandbox.run(&page("guides/ci-fleet").block_after("## Set up the prefix").commands().join("\n"));
     let printed = installation.follow("guides/hardened-images");
     let [before, hardened, after] = pulled(&printed)[..] else { panic!("the guide has three pulls") };
     assert_ne!(before, hardened);
@@ -78,7 +79,7 @@ async fn one_team_moves_to_a_hardened_image() {
 
     let of_another_team = installation.sandbox.run(
         "docker login -u admin --password-stdin images.example.com <<<$ROADSTEAD_TOKEN
-         docker pull images.example.com/all/library/python:3.13",
+         docker pull images.example.com/ci/library/python:3.13",
     );
     assert_eq!(pulled(&of_another_team), [before]);
 }
