@@ -40,7 +40,7 @@ pub(crate) enum Request {
 
 const AFTER_HELP: &str = "\
 Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080, stores its
-data in ./roadstead-data and pulls from Docker Hub, MCR and Quay. `roadstead help COMMAND` explains a command.
+data in ./roadstead-data and pulls from Docker Hub and other public registries. `roadstead help COMMAND` explains a command.
 
 Exit codes: 0 success; 1 failure; 64 invalid command line or configuration.";
 
@@ -121,7 +121,9 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
     } else if omits_the_command(arguments.get(1)) {
         arguments.insert(arguments.len().min(1), "serve".into());
     }
-    let matches = without_empty_variables(help::grouped(CommandLine::command())).try_get_matches_from(arguments)?;
+    let matches = without_empty_variables(help::grouped(CommandLine::command()))
+        .try_get_matches_from(arguments)
+        .map_err(in_plain_words)?;
     Ok(match CommandLine::from_arg_matches(&matches)?.command {
         Command::Serve { options, restore } => Request::Serve(options, restore),
         Command::Gateway(flags) => Request::Gateway(flags),
@@ -135,6 +137,27 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
         Command::CredentialHelper { action } => Request::CredentialHelper(action),
         Command::Completion { shell } => Request::Completion(shell),
     })
+}
+
+/// Replaces the texts of the standard library and of clap for an invalid number.
+fn in_plain_words(error: clap::Error) -> clap::Error {
+    let Some(cause) = std::error::Error::source(&error).map(ToString::to_string) else { return error };
+    let plain = match cause.as_str() {
+        "invalid digit found in string" | "cannot parse integer from empty string" => {
+            "expected a whole number".to_owned()
+        }
+        "invalid float literal" | "cannot parse float from empty string" => "expected a number".to_owned(),
+        "number too large to fit in target type" | "number too small to fit in target type" => {
+            "out of range".to_owned()
+        }
+        _ => match cause.split_once(" is not in ").and_then(|(_, range)| range.split_once("..")) {
+            // A longer bound is that of the type, and no help.
+            Some((least, most)) if most.len() > "=1000".len() => format!("out of range; the least is {least}"),
+            Some((least, most)) => format!("expected {least} to {}", most.trim_start_matches('=')),
+            None => return error,
+        },
+    };
+    clap::Error::raw(error.kind(), error.to_string().trim_start_matches("error: ").replace(&cause, &plain))
 }
 
 /// Completion script for `shell`.

@@ -22,6 +22,10 @@ pub enum PlanError {
     /// No setting to change was given.
     #[error("no change is given; see `roadstead {0} --help`")]
     NoChange(&'static str),
+    #[error(
+        "--url is the address of Roadstead, and differs from ROADSTEAD_URL; give the URL of an upstream {0}, or change ROADSTEAD_URL"
+    )]
+    UrlOfUpstream(&'static str),
     /// User name or password is missing.
     #[error("only {0} is given; set both a user name and a password")]
     IncompleteCredentials(&'static str),

@@ -190,7 +190,10 @@ pub fn plan(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> Re
         Command::Audit(command) => (command.access, Task::Audit(command.flags)),
         Command::Group(command) => (command.access, Task::Group(command.command)),
         Command::Registry(command) => (command.access, Task::Registry(registry::checked(command.command)?)),
-        Command::Upstream(command) => (command.access, Task::Upstream(upstream::plan(command.command, &variable)?)),
+        Command::Upstream(command) => {
+            upstream::check_url_flag(&command.command, &command.access, &variable)?;
+            (command.access, Task::Upstream(upstream::plan(command.command, &variable)?))
+        }
         Command::Rule(command) => (command.access, Task::Rule(command.command)),
         Command::Tag(command) => (command.access, Task::Tag(command.command)),
         Command::Adoption(command) => (command.access, Task::Adoption(command.flags)),

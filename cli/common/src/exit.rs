@@ -83,6 +83,12 @@ pub fn sentence(error: &(dyn Error + 'static)) -> String {
         }
         source = cause.source();
     }
+    // The standard library appends the number of a system error to its text.
+    while let Some(start) = text.find(" (os error ")
+        && let Some(length) = text[start..].find(')')
+    {
+        text.replace_range(start..=start + length, "");
+    }
     text
 }
 
@@ -102,5 +108,11 @@ mod tests {
         let error = |text| Outer { text, source: std::io::Error::other("no space left") };
         assert_eq!(sentence(&error("cannot write")), "cannot write: no space left");
         assert_eq!(sentence(&error("cannot write, no space left")), "cannot write, no space left");
+    }
+
+    #[test]
+    fn the_number_of_a_system_error_is_left_out() {
+        let error = Outer { text: "cannot read a", source: std::io::Error::from_raw_os_error(2) };
+        assert_eq!(sentence(&error), "cannot read a: No such file or directory");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::text_forms::HostPort;
 
 use crate::settings::tls::ClusterTlsOptions;
@@ -84,8 +85,12 @@ pub(crate) struct Status {
     #[command(flatten)]
     pub(crate) access: NodeAccess,
 
-    /// Print JSON
-    #[arg(long)]
+    /// The output format
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
+    pub(crate) output: Format,
+
+    /// Short for `--output json`
+    #[arg(long, conflicts_with = "output")]
     pub(crate) json: bool,
 }
 

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use backup::{BackupError, Origin};
 use call::{Admin, CallError};
 use flags::{Add, Command, NodeAccess, Restore};
+use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::text_forms::HostPort;
 use roadstead_proto::clock::{Clock as _, SystemClock};
@@ -80,7 +81,9 @@ pub(crate) enum ClusterError {
 pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan, PlanError> {
     let (access, request) = match flags.command {
         Command::Init(init) => (init.access, Request::Init { others: init.others }),
-        Command::Status(status) => (status.access, Request::Status { json: status.json }),
+        Command::Status(status) => {
+            (status.access, Request::Status { json: status.json || status.output == Format::Json })
+        }
         Command::Add(Add { access, id, address, learner }) => {
             (access, Request::Add { node: id, address, voter: !learner })
         }

@@ -88,7 +88,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let clock = Arc::new(SystemClock);
 
     let node_config = roadstead_node::Config::alone(directory.node());
-    let not_restored = match restore {
+    let restore_warning = match restore {
         Some(wanted) => restore_if_new(wanted, &settings, &directory, &node_config).await?,
         None => None,
     };
@@ -158,11 +158,11 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     };
     let gateway = Gateway::start(gateway_config::config(&settings, directories), components).await?;
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
-    banner.warnings.extend(not_restored.into_iter().chain(gateway.check_owner().await));
+    banner.warnings.extend(restore_warning.into_iter().chain(gateway.check_owner().await));
     Ok(Started { node, gateway, banner, directory })
 }
 
-/// Restores a backup, unless the data directory has metadata. Returns a warning if it has.
+/// Restores a backup, unless the data directory has metadata. Returns a warning for the operator.
 async fn restore_if_new(
     wanted: Wanted,
     settings: &Settings,
@@ -180,7 +180,7 @@ async fn restore_if_new(
     let (snapshot, backup) = source.download(wanted, directory.path()).await?;
     roadstead_node::restore(&node.data_dir, &snapshot, node.node_id, &node.address, SystemClock.now())?;
     tracing::info!(%backup, "restored a backup of the metadata");
-    Ok(None)
+    Ok(Some(format!("the backup {backup} is restored; the admin token named here replaces the one in that backup")))
 }
 
 /// The stored configuration and the admin token of this server.

@@ -67,8 +67,8 @@ pub(crate) struct PullOptions {
     #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) trusted_proxies: Vec<Network>,
 
-    /// Whether pulls from every registry work without a token [default: false; for `serve`, true on this machine if --listen is a
-    /// loopback address and neither --trusted-proxy nor --public-url is set]
+    /// Whether pulls from all registries work without a token. If false, a registry can still allow that for itself [default: false;
+    /// for `serve`, true on this machine if --listen is a loopback address and neither --trusted-proxy nor --public-url is set]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) anonymous_pull: Option<bool>,
 
@@ -81,8 +81,8 @@ pub(crate) struct PullOptions {
     #[arg(long = "allow-upstream-network", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) allow_upstream_networks: Vec<Network>,
 
-    /// How long a tag is served before its upstream is asked again, such as `30m`, `24h` or `7d`; 0 for ever. For upstreams without a
-    /// validity of their own. Applies on the first start only [default: 24h]
+    /// The TTL: how long a tag is served before its upstream is asked again, such as `30m`, `24h` or `7d`; 0 for ever. For upstreams
+    /// without a TTL of their own. Applies on the first start only [default: 24h]
     #[arg(long, value_name = "DURATION")]
     pub(crate) cache_validity: DurationText,
 
@@ -107,7 +107,7 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) backup_interval: DurationText,
 
-    /// Images that are not deleted to make room while their group takes no more than its part of the storage, such as
+    /// Images that are not evicted while their group stays within its fair share of the storage budget, such as
     /// `group platform/ci base/**` or `upstream docker-hub library/python:3.*`. Without an owner, those of the group `default`. May be
     /// repeated
     #[arg(long = "protected-image", value_name = "IMAGE", value_delimiter = ',', hide_short_help = true)]

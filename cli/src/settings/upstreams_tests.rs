@@ -42,7 +42,7 @@ fn mistakes_are_sentences_that_repeat_no_url() {
         (&["=https://a.example"], "upstream number 1 has no valid name"),
         (&["a\nb=https://a.example"], "upstream number 1 has no valid name"),
         (&["a=https://user:hunter2@host"], "must not contain credentials"),
-        (&["a=host"], "the url of upstream `a` cannot be used: not a URL"),
+        (&["a=host"], "the url of upstream `a` cannot be used: must be a URL such as"),
         (&["a=ftp://host"], "the scheme is `ftp`"),
         (&["a=https://x.example", "a=https://y.example"], "two upstreams have the name `a`"),
     ] {

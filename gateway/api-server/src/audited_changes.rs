@@ -3,8 +3,10 @@
 use roadstead_api::{FieldChange, ObjectLine, RuleChanges};
 use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
+use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 
@@ -31,8 +33,25 @@ fn change(action: &'static str, id: Option<u64>, name: Option<&str>, group: Opti
 
 /// Describes a connection test, of a stored upstream or of a new one. The target is recorded, because connection tests
 /// can be misused to explore a network.
-pub(super) fn tried(group: GroupId, stored: Option<UpstreamId>, at: &Origin) -> AuditedChange {
-    change("upstream.test", stored.map(|id| id.0), Some(at.as_str()), Some(group))
+pub(super) fn tried(group: GroupId, stored: Option<(UpstreamId, &str)>, at: &Origin) -> AuditedChange {
+    let Some((id, name)) = stored else { return change("upstream.test", None, Some(at.as_str()), Some(group)) };
+    let target = FieldChange { field: "url".to_owned(), old: None, new: Some(at.as_str().to_owned()) };
+    AuditedChange { values: Some(vec![target]), ..change("upstream.test", Some(id.0), Some(name), Some(group)) }
+}
+
+/// Each rule has its message: a change may concern only that, and the rule may be gone in a week.
+pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChanges> {
+    RuleChanges::between(before, after, |rule| {
+        let advice =
+            rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace).map(|image| format!("use {image}"));
+        let message: Vec<String> = rule.reason.iter().map(ToString::to_string).chain(advice).collect();
+        if message.is_empty() { rule.to_string() } else { format!("{rule} ({})", message.join("; ")) }
+    })
+}
+
+/// The name of a cache entry in a record.
+pub(super) fn entry_name(repository: &RepositoryName, reference: &Reference) -> String {
+    format!("{repository}{}{reference}", if reference.tag().is_some() { ':' } else { '@' })
 }
 
 pub(super) fn taken_over(region: &RegionId) -> AuditedChange {
@@ -97,7 +116,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::MoveLink { id, .. } => change("link.move", Some(id.0), None, None),
         Command::Unlink(id) => change("link.delete", Some(id.0), None, None),
         Command::PurgeEntry(entry) => {
-            let name = format!("{}/{}", entry.repository, entry.reference);
+            let name = entry_name(&entry.repository, &entry.reference);
             change("cache_entry.delete", None, Some(&name), find_upstream(entry.upstream).map(|row| row.group))
         }
         Command::CreateToken(create) => change("token.create", created, Some(create.name.as_str()), Some(create.group)),

@@ -58,7 +58,7 @@ fn find_registry(all: &Configuration, id: u64) -> Option<&Registry> {
     all.registries.iter().find(|registry| registry.id == RegistryId(id))
 }
 
-fn group_path(all: &Configuration, id: GroupId) -> Option<&str> {
+pub(super) fn group_path(all: &Configuration, id: GroupId) -> Option<&str> {
     all.groups.iter().find(|group| group.id == id).map(|group| group.path.as_str())
 }
 
@@ -97,7 +97,11 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
         }
         "identity_provider" => {
             let provider = all.identity_providers.iter().find(|provider| Some(provider.id.0) == id)?;
-            json!(api::IdentityProviderSpec::from(&provider.settings))
+            let mut settings = json!(api::IdentityProviderSpec::from(&provider.settings));
+            if let Some((url, _query)) = settings["jwks_url"].as_str().and_then(|url| url.split_once('?')) {
+                settings["jwks_url"] = json!(format!("{url}?{HIDDEN}"));
+            }
+            settings
         }
         "claim_rule" => {
             let rule = all.claim_rules.iter().find(|rule| Some(rule.id.0) == id)?;
@@ -144,10 +148,18 @@ fn upstream_settings(upstream: &api::FullUpstream) -> Value {
     let all = json!(upstream);
     let names = api::spec::upstream_settings().map(|field| field.name.as_str()).chain(["name", "url"]);
     let mut settings: Value = names.map(|name| (name, all[name].clone())).collect();
-    settings["username"] = json!(upstream.common.username.as_deref().map(abbreviated));
+    settings["username"] = json!(upstream.common.username.as_deref().map(user_name));
     settings["ca"] = json!(upstream.ca.as_ref().map(|pem| Digest::sha256(pem.as_bytes()).to_string()));
     settings["rules"] = texts(&upstream.rules);
     settings
+}
+
+/// A long user name is cut: it may be an access token that was typed into the wrong field.
+fn user_name(name: &str) -> String {
+    const WHOLE_UP_TO: usize = 24;
+    const BEGINNING: usize = 12;
+    let name = abbreviated(name);
+    if name.chars().count() <= WHOLE_UP_TO { name } else { name.chars().take(BEGINNING).chain(['…']).collect() }
 }
 
 /// Only the pair of user name and password can be compared, so the password of another user counts as another one.
@@ -194,6 +206,12 @@ fn text(value: &Value, other: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_access_token_in_place_of_the_user_name_is_cut() {
+        assert_eq!(user_name("robot$platform+ci"), "robot$platform+ci");
+        assert_eq!(user_name("dckr_pat_AbCdEfGhIjKlMnOpQrStUvWxYz0"), "dckr_pat_AbC…");
+    }
 
     #[test]
     fn a_long_list_shows_the_items_that_differ() {

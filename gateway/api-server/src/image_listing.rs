@@ -44,7 +44,7 @@ impl ListedImage {
 pub(super) struct ImagePulls {
     pub(super) tags: BTreeMap<Tag, u64>,
     pub(super) teams: BTreeMap<String, u64>,
-    /// The hardened image for a tag, as `repository:tag`.
+    /// The hardened image for a tag, as `[host/]repository:tag`.
     pub(super) counterparts: BTreeMap<String, String>,
 }
 

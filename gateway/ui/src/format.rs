@@ -88,6 +88,7 @@ pub fn with_currency(number: &str, currency: &str) -> String {
 /// An account or a team of the API, with its name first: `token:shop` is `shop (token)`.
 pub fn account(account: impl AsRef<str>) -> String {
     match account.as_ref().split_once(':') {
+        Some(("job", name)) if name.contains(" job ") => name.to_owned(),
         Some((kind @ ("token" | "job" | "person"), name)) => format!("{name} ({kind})"),
         _ => account.as_ref().to_owned(),
     }

@@ -118,7 +118,7 @@ fn summary(adoption: &Adoption) -> String {
         let (have, are) = if adoption.image_count() == 1 { ("has", "is") } else { ("have", "are") };
         let _ = write!(
             text,
-            " Another {} could.\n{} {have} a hardened counterpart and {are} still pulled, by {teams} of {}.",
+            " Another {} could.\n{} {have} a hardened counterpart and {are} still requested, by {teams} of {}.",
             percent(replaceable_pulls, pulls),
             counted(adoption.image_count(), "image"),
             counted(adoption.teams.len() as u64, "team"),

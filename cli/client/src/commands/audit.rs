@@ -29,13 +29,13 @@ pub struct Flags {
     /// Only pulls, or only changes
     #[arg(long, value_name = "KIND", value_parser = named(RecordKind::ALL, RecordKind::name))]
     kind: Option<RecordKind>,
-    /// Only pulls that failed
+    /// Only pulls that failed; with `--kind change`, only changes that failed
     #[arg(long)]
     failed: bool,
     /// Only pulls of this image: a part of its name, or a pattern with *
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// Only this token, job or person, by a part of its name
+    /// Only this token, job or person, by a part of its name; or a team, as team:NAME
     #[arg(long, value_name = "NAME")]
     principal: Option<String>,
     #[command(flatten)]

@@ -20,6 +20,7 @@ pub enum Command {
         group: Option<String>,
     },
     /// Create a virtual registry
+    #[command(alias = "add")]
     Create {
         /// Its name, unique in its group
         name: String,
@@ -128,14 +129,14 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
         Command::Update { registry, name, settings } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
+            // The settings come first: they are refused more often, and a new name changes the prefix.
+            let mut changed = with_settings(api, &registry, &settings).await?;
             if fields != RegistryFields::default() {
-                api.call(format!("change registry {registry}"), v4::UPDATE_REGISTRY.id(registry.id).fields(&fields))
-                    .await?;
+                let action = format!("change the name and the description of registry {registry}");
+                api.call(action, v4::UPDATE_REGISTRY.id(registry.id).fields(&fields)).await?;
+                changed = find(api, &registry.id.to_string()).await?;
             }
-            CommandOutput::one(
-                &Names::of_groups(api).await?.columns(&COLUMNS),
-                with_settings(api, &registry, &settings).await?,
-            )
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), changed)
         }
         Command::Delete { registry } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;

@@ -108,10 +108,16 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let rules = change(api, id, RuleChange { add: vec![Rule::from(&rule)], remove: Vec::new() }).await?;
             let trial =
                 try_at(id, &rule, TRIAL_DAYS).await.map(|trial| summary(&trial, &rule, true)).unwrap_or_default();
-            CommandOutput::new(
-                format!("{}\nThe rule was added{}. {trial}", list(&rules), former.unwrap_or_default()),
-                rules.into_json(),
-            )
+            let added =
+                format!("The rule was added to registry `{}`{}.", cell(registry.name()), former.unwrap_or_default());
+            let warning = unserved_host(&rule, &registry.mirrors).map(|host| {
+                format!(
+                    "Warning: the registry has no upstream for {}, so the replacement cannot be pulled.\n",
+                    cell(host)
+                )
+            });
+            let text = format!("{}\n{added}\n{trial}{}", list(&rules), warning.unwrap_or_default());
+            CommandOutput::new(text, rules.into_json())
         }
         Command::Remove { rule, registry } => {
             let registry = selected(registry).await?;
@@ -148,6 +154,13 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
 
 pub(super) async fn change(api: &Api, registry: u64, change: RuleChange) -> Result<Received<Vec<Rule>>, ClientError> {
     Ok(api.call("change the rules", v1::CHANGE_REGISTRY_RULES.id(registry).fields(&change)).await?)
+}
+
+/// The host of a replacement, if it is none of those that a registry serves.
+fn unserved_host<'a>(rule: &'a domain::Rule, hosts: &[String]) -> Option<&'a str> {
+    let (host, _) =
+        rule.instead.as_ref().filter(|_| rule.effect == domain::Effect::Replace)?.as_str().split_once('/')?;
+    (host.contains('.') && !hosts.iter().any(|served| served == host)).then_some(host)
 }
 
 fn list(rules: &[Rule]) -> String {
@@ -201,6 +214,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_replacement_needs_an_upstream_for_its_host() {
+        for (replacement, expected) in [("dhi.io/a", Some("dhi.io")), ("quay.io/a", None), ("team/a", None)] {
+            let rule = format!("replace a with {replacement}").parse().unwrap();
+            assert_eq!(unserved_host(&rule, &["quay.io".to_owned()]), expected);
+        }
+    }
+
+    #[test]
     fn the_first_line_of_a_trial_is_the_answer() {
         let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
         let harmful = RuleTrial { pulls: 91_240, principals: 212, teams: 1, ..harmless.clone() };
@@ -213,7 +234,7 @@ mod tests {
             (
                 &harmful,
                 "deny a",
-                "It would have refused 91,240 pulls of 212 accounts in 1 team in the last 7 days.\nClients that",
+                "It would have refused 91,240 pulls of 212 accounts in 1 team in the last 7 days.\nA client that",
             ),
         ] {
             let text = summary(trial, &rule.parse().unwrap(), true);

@@ -166,7 +166,12 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     text.extend(explained.refused.as_ref().map(|reason| format!("\nRefused: {}", cell(reason))));
     text.push_str("\n\n");
     let has_none = explained.by_rules.history.is_empty();
-    text.push_str(&if has_none {
+    text.push_str(&if has_none && !explained.repository.contains('/') {
+        format!(
+            "No history under this name. An official image of Docker Hub has it under library/{}.\n",
+            name(&explained)
+        )
+    } else if has_none {
         "No history: it begins with the first pull of a tag.\n".to_owned()
     } else {
         history(&explained)

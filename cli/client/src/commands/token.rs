@@ -46,6 +46,7 @@ pub enum Command {
         group: Option<String>,
     },
     /// Create a token; its value is shown only once
+    #[command(alias = "add")]
     Create {
         /// Its name, unique in its group
         name: String,

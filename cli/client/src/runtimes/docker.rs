@@ -34,8 +34,12 @@ pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState 
 
 /// Whether the engine has at least this major version. An unknown version counts as current.
 pub(super) fn is_at_least(program: &Path, version: u32) -> bool {
-    let said = Command::new(program).arg("--version").output().map(|output| output.stdout).unwrap_or_default();
-    major_version(&String::from_utf8_lossy(&said)).is_none_or(|major| major >= version)
+    // The client may be newer than its engine, but answers also while the engine is stopped.
+    let queries = [&["version", "--format", "Docker version {{.Server.Version}}"][..], &["--version"]];
+    let ask = |arguments| {
+        major_version(&String::from_utf8_lossy(&Command::new(program).args(arguments).output().ok()?.stdout))
+    };
+    queries.into_iter().find_map(ask).is_none_or(|major| major >= version)
 }
 
 /// Parses the output `Docker version 20.10.24+dfsg1, build 297e128`.

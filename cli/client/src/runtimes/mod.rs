@@ -82,6 +82,8 @@ pub(super) struct Machine {
     pub(super) etc: PathBuf,
     /// The user's home directory.
     pub(super) home: Option<PathBuf>,
+    /// The value of `CONTAINERS_REGISTRIES_CONF`.
+    pub(super) registries_conf: Option<PathBuf>,
     /// Directories to search for programs.
     pub(super) search: Vec<PathBuf>,
 }

@@ -31,9 +31,10 @@ struct PodmanMirror {
 /// The files in force: the user's own file replaces the one of the machine.
 pub(super) fn files(machine: &Machine) -> io::Result<Vec<toml::Table>> {
     let read = |path: &Path| read(path)?.map(|text| super::toml(path, &text)).transpose();
-    let own = match &machine.home {
-        Some(home) => read(&home.join(".config/containers/registries.conf"))?,
-        None => None,
+    let own = match (&machine.registries_conf, &machine.home) {
+        (Some(named), _) => read(named)?,
+        (None, Some(home)) => read(&home.join(".config/containers/registries.conf"))?,
+        (None, None) => None,
     };
     let first = match own {
         Some(own) => Some(own),

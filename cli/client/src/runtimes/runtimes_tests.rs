@@ -13,7 +13,12 @@ fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Machine) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
     }
-    let machine = Machine { etc, home: Some(folder.path().join("home")), search: vec![folder.path().join("bin")] };
+    let machine = Machine {
+        etc,
+        home: Some(folder.path().join("home")),
+        registries_conf: None,
+        search: vec![folder.path().join("bin")],
+    };
     (folder, machine)
 }
 
@@ -127,7 +132,7 @@ fn a_file_that_is_broken_is_named() {
 }
 
 #[test]
-fn a_user_of_his_own_mind_has_his_own_registries() {
+fn the_registries_conf_of_the_user_replaces_that_of_the_machine() {
     let paste = Runtime::Podman.paste(&address("http://roadstead.example:8080"), None);
     let (_folder, machine) = machine(&[("containers/registries.conf", &paste.content)]);
     let own = machine.home.as_ref().unwrap().join(".config/containers");
@@ -136,6 +141,14 @@ fn a_user_of_his_own_mind_has_his_own_registries() {
     std::fs::create_dir_all(&own).unwrap();
     std::fs::write(own.join("registries.conf"), "").unwrap();
     assert!(matches!(now(), MirrorState::Elsewhere(_)));
+}
+
+#[test]
+fn the_environment_may_name_the_registries_conf() {
+    let server = address("http://roadstead.example:8080");
+    let (_folder, mut machine) = machine(&[("other.conf", &Runtime::Podman.paste(&server, None).content)]);
+    machine.registries_conf = Some(machine.etc.join("other.conf"));
+    assert!(matches!(Runtime::Podman.leads(&machine, &server).unwrap(), MirrorState::Here { .. }));
 }
 
 #[test]

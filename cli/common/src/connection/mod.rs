@@ -14,7 +14,7 @@ use crate::private_file;
 use crate::private_folder::is_in_use;
 use crate::saved_logins::{Login, Logins, SavedToken, host_of};
 
-pub(super) const URL_VARIABLE: &str = "ROADSTEAD_URL";
+pub const URL_VARIABLE: &str = "ROADSTEAD_URL";
 pub const TOKEN_VARIABLE: &str = "ROADSTEAD_TOKEN";
 pub const CA_VARIABLE: &str = "ROADSTEAD_CA";
 /// Default address of `roadstead serve`.
@@ -78,8 +78,8 @@ pub enum ServerAccessError {
         /// The flag or variable that holds the text.
         from: &'static str,
     },
-    #[error("cannot read the token from {}; set --token-file to another file, or set {TOKEN_VARIABLE}", path.display())]
-    File { path: PathBuf, source: io::Error },
+    #[error("cannot read the token from {}: {reason}; set --token-file to another file, or set {TOKEN_VARIABLE}", path.display())]
+    File { path: PathBuf, reason: String },
     #[error("cannot read the certificate authorities from {}; set --ca or {CA_VARIABLE} to a PEM file: {reason}", path.display())]
     Authorities { path: PathBuf, reason: String },
     #[error("cannot read the token from standard input")]
@@ -162,7 +162,7 @@ pub fn server_url(flag: Option<&str>, variable: &impl Fn(&str) -> Option<OsStrin
 }
 
 fn read_existing(path: &Path) -> Result<Secret, ServerAccessError> {
-    let missing = || ServerAccessError::File { path: path.to_owned(), source: io::ErrorKind::NotFound.into() };
+    let missing = || ServerAccessError::File { path: path.to_owned(), reason: "there is no such file".to_owned() };
     read(path)?.ok_or_else(missing)
 }
 
@@ -178,7 +178,7 @@ fn read(path: &Path) -> Result<Option<Secret>, ServerAccessError> {
     match private_file::read(path) {
         Ok(found) => Ok(found.map(|found| found.content)),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && path == Path::new(TOKEN_FILE) => Ok(None),
-        Err(source) => Err(ServerAccessError::File { path: path.to_owned(), source }),
+        Err(error) => Err(ServerAccessError::File { path: path.to_owned(), reason: error.to_string() }),
     }
 }
 

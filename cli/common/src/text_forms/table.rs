@@ -10,6 +10,8 @@ pub const UNKNOWN: &str = "-";
 /// Columns are narrowed to the width of a time first, and only then to that of a date. Sizes stay on one line.
 const LEAST_WIDTHS: [usize; 2] = [19, 10];
 const GAP: &str = "  ";
+/// If breaks at spaces do not suffice, a long name breaks after one of these. A digest has none.
+const NAME_SEPARATORS: [char; 3] = ['/', '-', '.'];
 
 /// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further lines.
 pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -18,7 +20,7 @@ pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
     let widths = widths(&rows);
     let mut text = String::new();
     for row in &rows {
-        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| wrapped(cell, *width)).collect();
+        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| lines(cell, *width)).collect();
         for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
             let mut line = String::new();
             for (cell, width) in cells.iter().zip(&widths) {
@@ -30,6 +32,21 @@ pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
     text
 }
 
+fn lines(cell: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    for line in wrapped(cell, width) {
+        let mut current = String::new();
+        for part in line.split_inclusive(NAME_SEPARATORS) {
+            if !current.is_empty() && columns(&current) + columns(part) > width {
+                lines.push(std::mem::take(&mut current));
+            }
+            current += part;
+        }
+        lines.push(current);
+    }
+    lines
+}
+
 fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let longest_parts = |separators: &[char]| -> Vec<usize> {
@@ -38,10 +55,13 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     };
     let mut widths = longest_parts(&['\n']);
     let words = longest_parts(&['\n', ' ']);
-    for least in LEAST_WIDTHS {
+    // The separator stays with the part before it.
+    let parts = longest_parts(&[&['\n', ' '][..], &NAME_SEPARATORS].concat()).iter().map(|width| width + 1).collect();
+    let [time, date] = LEAST_WIDTHS;
+    for (least, unbroken) in [(time, &words), (date, &words), (time, &parts)] {
         while widths.iter().sum::<usize>() + GAP.len() * count.saturating_sub(1) > LINE_WIDTH
             && let Some(widest) =
-                (0..count).filter(|at| widths[*at] > words[*at].max(least)).max_by_key(|at| widths[*at])
+                (0..count).filter(|at| widths[*at] > unbroken[*at].max(least)).max_by_key(|at| widths[*at])
         {
             widths[widest] -= 1;
         }
@@ -63,5 +83,13 @@ mod tests {
         let word = "a".repeat(60);
         let table = aligned(&["ID", "TEXT"], [vec!["1".to_owned(), format!("{word} {word}")]].into_iter());
         assert_eq!(table, format!("ID  TEXT\n1   {word}\n    {word}\n"));
+    }
+
+    #[test]
+    fn a_long_name_breaks_after_a_slash_and_a_digest_stays_whole() {
+        let digest = format!("sha256:{}", "0".repeat(64));
+        let [owner, name] = ["a", "b"].map(|letter| letter.repeat(30));
+        let table = aligned(&["DIGEST", "IMAGE"], [vec![digest.clone(), format!("{owner}/{name}")]].into_iter());
+        assert!(table.ends_with(&format!("{digest}  {owner}/\n{:73}{name}\n", "")), "{table}");
     }
 }

@@ -26,7 +26,7 @@ async fn a_pulled_image_with_a_counterpart_is_reported_and_a_rule_is_tried_on_it
     console.until(|| console.json(&["adoption"])["total"]["replaceable_pulls"] == 1).await;
     let report = console.does(&["adoption"]);
     let answer = "0 % of pulls use hardened images. Another 100 % could.\n\
-                  1 image has a hardened counterpart and is still pulled, by 1 of 1 team.\n";
+                  1 image has a hardened counterpart and is still requested, by 1 of 1 team.\n";
     assert!(report.starts_with(answer) && report.contains("library/demo:1  demo:1-debian13 at dhi"), "{report}");
 
     let trial = console.does(&["rule", "try", "local", "deny library/demo"]);

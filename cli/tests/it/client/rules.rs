@@ -53,7 +53,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     assert!(
         console
             .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases"])
-            .contains("The rule was added.")
+            .contains("The rule was added to registry `default`.")
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");

@@ -113,7 +113,7 @@ fn the_documented_commands_create_a_cluster() {
 
     // A gateway opens its session with its first heartbeat, directly after it starts to serve.
     let exports = page.commands("commands: members")[..2].join("\n");
-    let look = "roadstead cluster status; roadstead cluster status --json > status.json";
+    let look = "roadstead cluster status; roadstead cluster status --output json > status.json";
     let began = Instant::now();
     let table = std::iter::repeat_with(|| page.shell(&format!("{exports}\n{look}")).output().unwrap().stdout)
         .map(|table| String::from_utf8(table).unwrap())

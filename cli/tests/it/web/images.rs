@@ -10,7 +10,7 @@ async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
     let world = World::new().await;
     let roadstead = world.start();
     let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
-    assert_eq!(maintainer.open(PAGE).await.headline(), "library/demo:1 is not cached yet.");
+    assert_eq!(maintainer.open(PAGE).await.headline(), "library/demo:1 is not cached.");
 
     assert_eq!(maintainer.send(PAGE, &[]).await.location, PAGE);
     world.until_recorded(&roadstead).await;

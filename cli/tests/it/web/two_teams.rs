@@ -45,10 +45,14 @@ impl Installation {
 
     /// Runs a command as the admin, and returns what it prints.
     fn run(&self, line: &str) -> String {
-        let mut command = command(&self.world.path(""), &line.split(' ').collect::<Vec<_>>());
+        self.run_with(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn run_with(&self, arguments: &[&str]) -> String {
+        let mut command = command(&self.world.path(""), arguments);
         command.env("ROADSTEAD_URL", &self.roadstead.url).env("ROADSTEAD_TOKEN", self.world.admin_token());
         let output = command.output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -129,6 +133,30 @@ async fn the_second_team_sees_its_own_pulls_from_the_shared_upstream_and_no_othe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_questions_about_a_shared_upstream_name_the_other_group() {
+    let site = Installation::new().await;
+    let owner = site.member("default", "maintainer").await;
+    let rule = owner.send("/ui/upstreams/1/rules", &[("rule", "deny library/demo")]).await;
+    assert!(rule.html.contains("That counts only your group"), "{}", rule.html);
+    for (target, is_shared) in [("1/delete", true), ("1/purge", true), ("2/delete", false)] {
+        let question = owner.send(&format!("/ui/upstreams/{target}"), &[]).await;
+        assert_eq!(question.html.contains("Other groups use this upstream too"), is_shared, "{target}");
+    }
+    let shop = site.member("shop", "maintainer").await;
+    let question = shop.send("/ui/upstreams/1/remove", &[("registry", "2")]).await;
+    assert!(question.html.contains("only an admin can add it again"), "{}", question.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adoption_names_a_counterpart_with_the_host_that_a_pull_needs() {
+    let site = Installation::new().await;
+    site.run("upstream update dhi --stands-for dhi.io --host-only true");
+    site.pull_manifest(1, REPOSITORY, &site.token("build", "default", "reader")).await;
+    until_it_shows(&site.admin, "/ui/adoption/team?name=token:build&group=1", "/ui/images/dhi.io/demo:1-debian13")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms() {
     let site = Installation::new().await;
     let denied = site.admin.open("/ui/images/library/old:1?registry=1").await;
@@ -140,6 +168,26 @@ async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms
     let allowed = "/ui/images/library/demo:1?registry=1";
     until_it_shows(&site.admin, allowed, "amd64</td><td class=\"n\">1.05\u{a0}MB").await;
     assert!(site.admin.open(allowed).await.html.contains("podman pull --tls-verify=false"));
+
+    site.run_with(&["rule", "add", "deny library/demo:1 for data"]);
+    until_it_shows(&site.admin, allowed, "a rule of their own: “deny library/demo:1 for data”").await;
+    let reader = site.member("default", "reader").await;
+    assert!(!reader.open("/ui/images?q=demo").await.html.contains("Denied by a rule"));
+    site.run_with(&["rule", "add", "deny library/demo"]);
+    until_it_shows(&reader, "/ui/images?q=demo", "Denied by a rule").await;
+    assert!(!site.admin.open("/ui/images?q=demo").await.html.contains("Denied by a rule"), "registry 2 allows it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_without_the_host_of_a_shared_upstream_leads_to_the_pulled_image() {
+    let site = Installation::new().await;
+    site.hardened.push("tool", TAG, &site.world.image);
+    site.run("upstream update dhi --stands-for dhi.io --host-only true");
+    site.run("upstream link dhi --registry 2");
+    site.pull_manifest(2, "dhi.io/tool", &site.token("build", "shop", "reader")).await;
+    let shop = site.member("shop", "maintainer").await;
+    until_it_shows(&shop, "/ui/images/tool:1?registry=2", "/dhi.io/tool:1</pre>").await;
+    assert!(shop.open("/ui/registries/2").await.html.contains("only for names that begin with its host"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

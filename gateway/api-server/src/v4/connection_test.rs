@@ -173,7 +173,7 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
     let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
     let mut view = UpstreamView::new(upstream, label, sign_in);
     let saved = stored.and_then(|id| call.common.snapshots.current().upstream(id));
-    if let Some(saved) = saved.filter(|saved| {
+    if let Some(saved) = saved.as_ref().filter(|saved| {
         saved.source == view.source && saved.upstream.settings.token_host == view.upstream.settings.token_host
     }) {
         view.upstream.id = saved.upstream.id;
@@ -189,6 +189,7 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
     // The maintainers of the group read the audit log.
     let recorded = if is_for_admins { failed(NO_REGISTRY).result } else { result.result.clone() };
     let outcome = recorded.unwrap_or_else(|| "ok".to_owned());
+    let stored = stored.map(|id| (id, &*saved.as_deref().unwrap_or(&view).upstream.settings.name));
     call.record(tried(group, stored, &view.upstream.settings.url.origin()), outcome).await;
     result
 }

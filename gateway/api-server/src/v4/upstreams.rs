@@ -1,8 +1,8 @@
 //! Upstreams: U1 and U3 to U8 of the contract.
 
 use roadstead_api::{
-    self as api, ConnectionFields, RuleChanges, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery,
-    UpstreamSpec, UpstreamWithRegistries, secret_parts, v4,
+    self as api, ConnectionFields, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamSpec,
+    UpstreamWithRegistries, secret_parts, v4,
 };
 use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_base::secrets::encryption::Keyring;
@@ -18,6 +18,7 @@ use url::Host;
 
 use super::registries::unexpected;
 use super::upstream_credentials::{CredentialChange, CredentialParams, has_moved};
+use crate::audited_changes::rule_changes;
 use crate::call::{Call, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -226,8 +227,7 @@ pub(crate) async fn amend(
     let mut tries = 1;
     loop {
         let settings = settings(&upstream)?;
-        let rules =
-            RuleChanges::between(upstream.settings.rules.as_slice(), settings.rules.as_slice(), ToString::to_string);
+        let rules = rule_changes(upstream.settings.rules.as_slice(), settings.rules.as_slice());
         let command = Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: Some(upstream.updated_at) };
         match call.change_rules(command, rules).await {
             Ok((_, configuration)) => return Ok((call.upstream(&configuration, upstream.id.0)?, configuration)),

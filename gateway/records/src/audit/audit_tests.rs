@@ -814,5 +814,7 @@ async fn a_filter_matches_the_fields_of_a_record() {
     );
     assert_eq!(matches(AuditFilter { image: Some("library/*".parse().unwrap()), ..any.clone() }), [true, true, false]);
     assert_eq!(matches(AuditFilter { principal: Some("CI".into()), ..any.clone() }), [true, false, true]);
+    assert_eq!(matches(AuditFilter { principal: Some("team:token:ci".into()), ..any.clone() }), [true, false, true]);
+    assert_eq!(matches(AuditFilter { principal: Some("team:token:c".into()), ..any.clone() }), [false; 3]);
     assert_eq!(matches(AuditFilter { principal: Some("anonymous".into()), ..any }), [false, true, false]);
 }

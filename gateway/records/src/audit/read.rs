@@ -15,6 +15,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
+use roadstead_proto::records::statistics::team;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::object::Segments;
 use tokio::time::timeout;
@@ -75,9 +76,9 @@ pub struct AuditFilter {
     pub upstream: Option<u64>,
     /// Matches pulls only.
     pub image: Option<ImageFilter>,
-    /// Filter by principal name (substring match), or by the whole subject of a person.
+    /// Filter by principal name (substring match), by the whole subject of a person, or by `team:NAME`.
     pub principal: Option<String>,
-    /// Only pulls whose error contains this text.
+    /// Only pulls whose error contains this text. With the kind `Change`, only such changes.
     pub error: Option<String>,
 }
 
@@ -114,16 +115,26 @@ impl AuditFilter {
             && matches(self.registry, registry)
             && matches(self.upstream, upstream)
             && self.image.as_ref().is_none_or(|image| matches_image(image, record))
-            && self.error.as_ref().is_none_or(|text| has_error(record, text))
-            && self.principal.as_ref().is_none_or(|principal| {
-                record.principal.subject.as_ref() == Some(principal)
-                    || record.principal.short().to_lowercase().contains(&principal.to_lowercase())
-            })
+            && self.error.as_ref().is_none_or(|text| has_error(record, self.kind, text))
+            && self.principal.as_ref().is_none_or(|text| matches_principal(text, record))
     }
 }
 
-fn has_error(record: &Record, text: &str) -> bool {
-    matches!(&record.body, RecordBody::Pull(pull) if pull.error.as_ref().is_some_and(|error| error.contains(text)))
+fn has_error(record: &Record, wanted: Option<RecordKind>, text: &str) -> bool {
+    match &record.body {
+        RecordBody::Pull(pull) => pull.error.as_ref().is_some_and(|error| error.contains(text)),
+        RecordBody::Change(change) => wanted.is_some() && change.outcome != "ok" && change.outcome.contains(text),
+    }
+}
+
+fn matches_principal(text: &str, record: &Record) -> bool {
+    let name = record.principal.short();
+    match text.strip_prefix("team:") {
+        // After its account, the name of a job has the number of the job.
+        Some(wanted) if record.principal.kind == "job" => name.split(' ').next().map(team) == Some(wanted),
+        Some(wanted) => name == wanted,
+        None => record.principal.subject.as_deref() == Some(text) || name.to_lowercase().contains(&text.to_lowercase()),
+    }
 }
 
 fn matches_image(image: &ImageFilter, record: &Record) -> bool {

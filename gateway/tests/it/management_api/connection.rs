@@ -229,7 +229,8 @@ async fn a_connection_test_is_recorded_with_its_address() {
     assert_eq!((&new["action"], &new["outcome"]), (&json!("upstream.test"), &json!("ok")));
     assert_eq!(new["object"], json!({ "type": "upstream", "id": null, "name": office.world.upstream().url() }));
     assert_eq!((&new["principal"]["name"], &new["group_id"]), (&json!("rst_reader"), &json!(1)));
-    assert_eq!(stored["object"]["name"], "http://127.0.0.1:1");
+    assert_eq!(stored["object"]["name"], office.admin().get(&v4("upstreams/1")).await.body["name"]);
+    assert_eq!(stored["changes"][0]["new"], "http://127.0.0.1:1");
     assert!(stored["outcome"].as_str().unwrap().starts_with("Error: Connection "), "{stored}");
     assert!(!records.to_string().contains("hunter2"));
 }

@@ -70,6 +70,11 @@ async fn show(visit: Visit) -> Result {
     visit.page("Audit log", &AuditPage { visit: &visit, headline, form, filters, rows, older, csv })
 }
 
+/// The value of the filter `principal` for the pulls of a team. Records have the name of a person, and reports the account.
+pub fn of_team(team: &str) -> String {
+    if team.starts_with("person:") { team.to_owned() } else { format!("team:{team}") }
+}
+
 fn days(query: &Fields) -> u32 {
     query.parsed("days").unwrap_or(7).clamp(1, 400)
 }
@@ -144,8 +149,12 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
         ([], _) => "No record".to_owned(),
         _ => format::list(&counts),
     };
-    let [image, who] = [("of", "image"), ("by", "principal")]
-        .map(|(word, name)| query.optional(name).map(|text| format!(" {word} “{text}”")).unwrap_or_default());
+    let [image, who] = [("of", "image"), ("by", "principal")].map(|(word, name)| {
+        query
+            .optional(name)
+            .map(|text| format!(" {word} “{}”", format::account(text.trim_start_matches("team:"))))
+            .unwrap_or_default()
+    });
     let span = format!("in the last {}", format::span((days(query) * DAY).as_secs()));
     format!("{found}{image}{who} {}.", if is_all { &span } else { "on this page" })
 }

@@ -240,4 +240,4 @@ impl RuleTrial {
 }
 
 /// Belongs to every rule that denies.
-pub const MIRRORS_GO_PAST: &str = "Clients that use Roadstead as a mirror go past a refusal, and pull from the original registry. A replacement reaches them too.";
+pub const MIRRORS_GO_PAST: &str = "A client that uses Roadstead as a mirror falls back to the original registry after a refusal. To keep the image from such clients, replace it instead.";

@@ -101,6 +101,8 @@ impl AuditRow {
         let principal = &self.first().principal;
         match (principal.kind.as_str(), &principal.subject) {
             ("token", _) => principal.name.clone(),
+            // The name of a GitLab job contains its kind: `shop/web job 1106`.
+            ("job", None) if principal.name.contains(" job ") => principal.name.clone(),
             ("system", _) => "Roadstead".to_owned(),
             (kind, Some(subject)) => format!("{kind} {} ({subject})", principal.name),
             (kind, None) => format!("{kind} {}", principal.name).trim_end().to_owned(),
@@ -160,6 +162,8 @@ impl AuditRow {
                 (401 | 403, _) => "denied".to_owned(),
                 (status, _) if pull.has_failed() => format!("{status}, failed"),
                 (_, Some(pull)) => format!("from {}", pull.upstream.as_deref().unwrap_or("an upstream")),
+                // The record has no host, so only the upstream tells `dhi.io/python` from `python`.
+                (_, None) if let Some(upstream) = &pull.upstream => format!("from the cache of {upstream}"),
                 (_, None) => "from the cache".to_owned(),
             },
         }
@@ -221,6 +225,15 @@ mod tests {
             "status": if reference == "gone" { 404 } else { 200 }, "cache": "hit", "bytes": 0, "duration_ms": 0,
         });
         serde_json::from_value(record).unwrap()
+    }
+
+    #[test]
+    fn a_job_is_called_a_job_once() {
+        for (name, expected) in [("shop/web job 1106", "shop/web job 1106"), ("shop/web", "job shop/web")] {
+            let mut record = record("ci GET 1");
+            record.principal = serde_json::from_value(json!({ "kind": "job", "name": name })).unwrap();
+            assert_eq!(AuditRow::all(&[record])[0].who(), expected);
+        }
     }
 
     #[test]

@@ -86,7 +86,7 @@ pub struct Image {
     pub last_used_at: Time,
     /// When its last pull failed, within 24 hours. Null if it was used since, and for readers.
     pub failed_at: Option<Time>,
-    /// Whether the rules of its upstream deny the repository as a whole.
+    /// Whether the rules of its upstream, or of each visible registry that asks it, deny the repository as a whole.
     pub denied: bool,
     /// Whether its upstream is marked as hardened.
     pub hardened: bool,
@@ -132,7 +132,7 @@ pub struct ImageTag {
     pub fresh_until: Option<Time>,
     /// Pulls in the last 30 days.
     pub pulls: u64,
-    /// The hardened image to use instead, as `repository:tag`; null if none is known.
+    /// The hardened image to use instead, as `[host/]repository:tag`; null if none is known.
     pub counterpart: Option<String>,
 }
 

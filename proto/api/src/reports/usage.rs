@@ -54,12 +54,12 @@ pub struct AuditQuery {
     /// Filter by image: a pattern with `*`, the end of the full name with `:`, else a substring.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
-    /// Filter by principal, such as `token:ci` (substring match).
+    /// Filter by principal, such as `token:ci` (substring match), or by a whole team, such as `team:shop`.
     #[schemars(length(max = limits::NAME_MAX))]
     pub principal: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Only pulls that failed with an error that contains this text.
+    /// Only pulls that failed with an error that contains this text; with `kind=change`, only such changes.
     #[schemars(length(max = limits::NAME_MAX))]
     pub error: Option<String>,
 }

@@ -70,7 +70,7 @@ pub struct UpstreamSpec {
     pub common: UpstreamFields,
     #[serde(flatten)]
     pub auth: AuthFields,
-    /// How long a tag stays fresh; 0 means forever. Default: `cache_validity_hours`, which it overrides.
+    /// The TTL: how long a tag stays fresh; 0 means forever. Default: `cache_validity_hours`, which it overrides.
     pub cache_validity_seconds: Option<i64>,
     /// How much longer a tag is served while the upstream fails. Default: 7 days.
     pub stale_if_error_seconds: Option<i64>,

@@ -28,8 +28,8 @@ pub enum UpstreamUrlError {
     #[error("must have at most {} characters", limits::UPSTREAM_URL_MAX)]
     Long,
     /// Not an absolute URL.
-    #[error("not a URL: {0}")]
-    Syntax(String),
+    #[error("must be a URL such as https://registry.example")]
+    Syntax,
     /// The scheme is neither http nor https.
     #[error("the scheme is `{0}`, expected http or https")]
     Scheme(String),
@@ -121,7 +121,7 @@ impl FromStr for UpstreamUrl {
             return Err(UpstreamUrlError::Long);
         }
         let text = without_api_path(text);
-        let mut url = Url::parse(text).map_err(|error| UpstreamUrlError::Syntax(error.to_string()))?;
+        let mut url = Url::parse(text).map_err(|_| UpstreamUrlError::Syntax)?;
         if !matches!(url.scheme(), "http" | "https") {
             return Err(UpstreamUrlError::Scheme(url.scheme().to_owned()));
         }
@@ -129,7 +129,7 @@ impl FromStr for UpstreamUrl {
         // is used.
         let would_be_normalised = text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '\\');
         if would_be_normalised || text.split_once("://").is_none_or(|(_, rest)| rest.starts_with('/')) {
-            return Err(UpstreamUrlError::Syntax("expected scheme://host".to_owned()));
+            return Err(UpstreamUrlError::Syntax);
         }
         let has_credentials = !url.username().is_empty() || url.password().is_some();
         if has_credentials || url.query().is_some() || url.fragment().is_some() {
@@ -137,7 +137,7 @@ impl FromStr for UpstreamUrl {
         }
         // Users write docker.io, as in image names. That host is a web site and redirects.
         if matches!(url.host_str(), Some("docker.io" | "index.docker.io" | "hub.docker.com")) {
-            url.set_host(Some(DOCKER_HUB_REGISTRY)).map_err(|error| UpstreamUrlError::Syntax(error.to_string()))?;
+            url.set_host(Some(DOCKER_HUB_REGISTRY)).map_err(|_| UpstreamUrlError::Syntax)?;
         }
         let path = url.path().to_owned();
         let repository_prefix = match path.split_once("/v2/") {

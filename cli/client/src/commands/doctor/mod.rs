@@ -4,14 +4,14 @@ mod namespaces;
 mod pull;
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Role, v1};
 use roadstead_cli_common::api::{Api, Readiness, Received};
 use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::exit::sentence;
-use roadstead_cli_common::text_forms::shown;
+use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
@@ -67,7 +67,8 @@ pub(crate) struct Task {
 pub fn plan(flags: Flags, variable: &impl Fn(&str) -> Option<OsString>) -> Task {
     let search = variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default();
     let etc = variable(ETC_VARIABLE).map_or_else(|| PathBuf::from("/etc"), PathBuf::from);
-    let machine = Machine { etc, home: variable("HOME").map(PathBuf::from), search };
+    let registries_conf = variable("CONTAINERS_REGISTRIES_CONF").filter(|path| !path.is_empty()).map(PathBuf::from);
+    let machine = Machine { etc, home: variable("HOME").map(PathBuf::from), registries_conf, search };
     Task { registry: flags.registry, pull: flags.pull, with: flags.with, machine }
 }
 
@@ -141,7 +142,8 @@ pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<
         });
     }
     let failed = checks.iter().filter(|check| check.well == Some(false)).count();
-    say(answer(&checks));
+    // In a pipe, each check stays on one line for grep.
+    say(answer(&checks, if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX }));
     if failed == 0 { Ok(()) } else { Err(ClientError::FailedChecks(failed)) }
 }
 
@@ -350,7 +352,7 @@ fn client(
     }
 }
 
-fn answer(checks: &[Check]) -> CommandOutput {
+fn answer(checks: &[Check], line_width: usize) -> CommandOutput {
     let width = checks.iter().map(|check| check.what.len()).max().unwrap_or(0);
     let mut text = String::new();
     for check in checks {
@@ -359,7 +361,9 @@ fn answer(checks: &[Check]) -> CommandOutput {
             Some(false) => "NO",
             None => "--",
         };
-        text.push_str(&format!("{mark}  {:<width$}  {}\n", check.what, shown(&check.says)));
+        let start = format!("{mark}  {:<width$}  ", check.what);
+        let lines = wrapped(&shown(&check.says), line_width.saturating_sub(start.len()));
+        text.push_str(&format!("{start}{}\n", lines.join(&format!("\n{}", " ".repeat(start.len())))));
     }
     for check in checks {
         if let Some(ConfigurationSnippet { path, content }) = &check.paste {
@@ -412,8 +416,9 @@ mod tests {
         ];
         let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n\
                     \nFor docker, add to /etc/docker/daemon.json:\n\n{}\n";
-        assert_eq!(answer(&checks).shown(Format::Table), text);
-        let json: Value = serde_json::from_str(&answer(&checks).shown(Format::Json)).unwrap();
+        assert_eq!(answer(&checks, LINE_WIDTH).shown(Format::Table), text);
+        assert!(answer(&checks, 35).shown(Format::Table).contains(":8080\n            lives\n"));
+        let json: Value = serde_json::from_str(&answer(&checks, LINE_WIDTH).shown(Format::Json)).unwrap();
         assert_eq!(json[2], json!({"check": "pull", "well": false, "says": "it fails", "paste": null}));
     }
 }

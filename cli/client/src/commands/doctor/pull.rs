@@ -65,7 +65,7 @@ pub(super) async fn pull(api: &Api, registry: u64, image: &str, client: &Pulling
         Ok(true) => Check::new("pull", true, format!("`{command}` was served by Roadstead: it is in the audit log")),
         Ok(false) => {
             let says = format!(
-                "`{command}` came from elsewhere: the server has not given it; an engine reads its configuration when it starts"
+                "`{command}` came from elsewhere: the server has not given it; reload the engine, and check in its log that it accepts its configuration"
             );
             Check::new("pull", false, says)
         }

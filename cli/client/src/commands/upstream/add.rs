@@ -92,7 +92,13 @@ pub(super) async fn run(
             created => {
                 let created = created?;
                 let tested = test_password(api, &created, no_test).await?;
-                return Ok((created, note().await? + &tested));
+                let exposure = (registry.anonymous_pull && created.account().is_some()).then(|| {
+                    format!(
+                        "\nWarning: registry `{}` allows anonymous pulls, so any client can pull what this account can read.\n",
+                        cell(registry.name())
+                    )
+                });
+                return Ok((created, note().await? + &exposure.unwrap_or_default() + &tested));
             }
         }
     };

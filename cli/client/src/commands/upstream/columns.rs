@@ -14,12 +14,12 @@ pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("ID", |upstream, _| cell(upstream.common.id)),
     ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
     ("NAME", |upstream, _| cell(&upstream.common.name)),
-    ("FAILS", |upstream, _| yes_or_no(upstream.failure.is_some())),
+    ("FAILING", |upstream, _| yes_or_no(upstream.failure.is_some())),
     ("URL", |upstream, _| cell(&upstream.common.url)),
     ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
     ("USER", |upstream, _| flags::account(upstream)),
     ("REGISTRIES", registries),
-    ("FRESH", |upstream, _| match upstream.cache_validity_seconds {
+    ("TTL", |upstream, _| match upstream.cache_validity_seconds {
         0 => "forever".to_owned(),
         seconds => DurationText(Duration::from_secs(seconds)).to_string(),
     }),

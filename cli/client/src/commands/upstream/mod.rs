@@ -26,6 +26,7 @@ use crate::output::{CommandOutput, cell};
 use crate::shared_upstreams::own_upstream;
 use crate::upstream_failure;
 use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::connection::{ServerAccess, URL_VARIABLE, server_url};
 use roadstead_cli_common::text_forms::aligned;
 
 #[derive(Debug, clap::Subcommand)]
@@ -166,6 +167,28 @@ pub(crate) enum Task {
     Rules { upstream: String, rules: Option<Vec<Rule>> },
 }
 
+/// Refuses a `--url` that is probably meant for the upstream, which would then get the token of the server.
+pub fn check_url_flag(
+    command: &Command,
+    access: &ServerAccess,
+    variable: &impl Fn(&str) -> Option<OsString>,
+) -> Result<(), PlanError> {
+    let remedy = match command {
+        Command::Add { upstream_url: None, .. } => "after its name",
+        Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => "with --upstream-url",
+        _ => return Ok(()),
+    };
+    let has_server = variable(URL_VARIABLE).is_some_and(|value| !value.is_empty());
+    // With `--token-file`, both flags name another server.
+    if has_server
+        && access.token_file.is_none()
+        && server_url(access.url.as_deref(), variable)? != server_url(None, variable)?
+    {
+        return Err(PlanError::UrlOfUpstream(remedy));
+    }
+    Ok(())
+}
+
 /// Reads passwords and rules.
 pub fn plan(command: Command, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Task, PlanError> {
     Ok(match command {
@@ -218,12 +241,13 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
             }
             let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
             let changed = api.call(format!("change upstream {upstream}"), request).await?;
-            let next = format!(
-                "The failure is from before this change. Next: roadstead upstream test {}\n",
-                shell_word(&upstream.name)
-            );
-            let next = if changed.failure.is_some() { next.as_str() } else { "" };
-            shown(api, changed).await?.and(next)
+            let reason = match (&changed.failure, &fields.common.connection.password) {
+                (Some(_), _) => "The failure is from before this change.",
+                (None, Some(_)) => "The new credentials were not tested.",
+                (None, None) => "",
+            };
+            let next = format!("{reason} Next: roadstead upstream test {}\n", shell_word(&changed.common.name));
+            shown(api, changed).await?.and(if reason.is_empty() { "" } else { &next })
         }
         Task::Test { upstream, fields } => {
             let upstream = own_upstream(api, &upstream).await?;

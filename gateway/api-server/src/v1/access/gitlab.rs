@@ -4,6 +4,7 @@ use roadstead_api::{self as api, GitLab, GitLabChange, RuleChanges, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::metadata::command::Command;
 
+use crate::audited_values::group_path;
 use crate::call::{AccessCall, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -34,7 +35,8 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
     let (url, rules) = settings.parsed(|name| find_group(&configuration, name).map(|group| group.id))?;
     let before = stored.map(|instance| instance.rules.as_slice()).unwrap_or_default();
     let changes = RuleChanges::between(before, rules.as_slice(), |rule| {
-        format!("{} as {} in group {}", rule.project, api::Role::from(rule.role), rule.group.0)
+        let group = group_path(&configuration, rule.group).map_or_else(|| rule.group.0.to_string(), str::to_owned);
+        format!("{} as {} in group {group}", rule.project, api::Role::from(rule.role))
     });
     let command = Command::PutGitLab { url, rules };
     call.refuse_if_changed(&command, if_updated_at.as_ref(), stored.map(|instance| instance.updated_at)).await?;

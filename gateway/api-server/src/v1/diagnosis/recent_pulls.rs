@@ -13,6 +13,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::read::{AuditFilter, AuditSearch};
 
 use super::why;
+use crate::audited_changes::entry_name;
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -106,7 +107,7 @@ pub(super) async fn last_deletion(
     let query =
         AuditSearch { from: now.before(FAILURES_OF), to: Timestamp(now.0 + 1), filter, skip: 0, take: RECORDS_MAX };
     let read = tokio::time::timeout(LOOK_FOR, call.services.audit_reader.read(call.caller.group, &query)).await;
-    let name = Some(format!("{repository}/{reference}"));
+    let name = Some(entry_name(repository, reference));
     let record = read.ok()?.ok()?.records.into_iter().find(|record| {
         matches!(&record.body, RecordBody::Change(change)
             if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name == name)

@@ -11,6 +11,7 @@ use roadstead_api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, I
 use roadstead_proto::cache::object::ObjectsQuery;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::rule::{Effect, ImageRules};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::metadata::query::Consistency;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use super::adoption::read_weeks;
 use super::storage::COUNT_TIMEOUT;
 use crate::adoption::report::AdoptionReport;
+use crate::adoption::rules;
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::{ImageKey, ImageListing, ListedImage};
@@ -116,6 +118,12 @@ pub(super) fn shown(
     let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == *id);
     let links = configuration.links.iter().filter(|link| link.upstream == *id);
     let registries = links.filter_map(|link| configuration.registries.iter().find(|one| one.id == link.registry));
+    let registries: Vec<_> = registries.filter(|one| call.caller.can_see(one.group)).collect();
+    let is_denied_by_registries = !registries.is_empty()
+        && registries.iter().all(|one| {
+            let rules = ImageRules::of_client(&one.rules, String::new, call.common.clock.now()).with_name(repository);
+            rules.verdict(None).is_some_and(|deciding| deciding.rule.effect == Effect::Deny)
+        });
     let looks_like_host = repository.as_str().split_once('/').is_some_and(|(first, _)| first.contains('.'));
     let hosts =
         upstream.filter(|one| one.settings.needs_host() || looks_like_host).map(|one| one.settings.namespaces());
@@ -125,14 +133,15 @@ pub(super) fn shown(
         pulled_as: host.map_or_else(|| repository.to_string(), |host| format!("{host}/{repository}")),
         upstream_id: id.0,
         upstream_name: upstream.map(|upstream| upstream.settings.name.clone()).unwrap_or_default(),
-        registry_id: registries.filter(|one| call.caller.can_see(one.group)).map(|one| one.id.0).min(),
+        registry_id: registries.iter().map(|one| one.id.0).min(),
         bytes: image.bytes,
         shared_bytes: image.shared_bytes,
         pulls: image.pulls,
         pulled_tags: listing.pulls.get(key).map_or(0, |pulls| pulls.tags.len() as u64),
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
-        denied: upstream.is_some_and(|one| !one.settings.policy().decide(repository, None).allowed),
+        denied: is_denied_by_registries
+            || upstream.is_some_and(|one| !one.settings.policy().decide(repository, None).allowed),
         hardened: image.is_hardened,
         replaceable: image.is_replaceable,
         digest: None,
@@ -222,9 +231,12 @@ async fn count_pulls(
         week.pulls.iter().for_each(|pulls| listing.add_pulls(pulls));
         report.add(week).await;
     }
-    for replaceable in report.finish().images {
+    let mut adoption = report.finish();
+    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now());
+    for replaceable in adoption.images {
         let Ok(repository) = replaceable.image.parse() else { continue };
-        let counterpart = format!("{}:{}", replaceable.counterpart.image, replaceable.counterpart.tag);
+        let without_host = format!("{}:{}", replaceable.counterpart.image, replaceable.counterpart.tag);
+        let counterpart = replaceable.replacement.unwrap_or(without_host);
         let key = (repository, UpstreamId(replaceable.upstream_id));
         listing.add_counterpart(&key, replaceable.tag.unwrap_or_default(), counterpart);
     }

@@ -1,9 +1,7 @@
 //! Virtual registries with the settings that the contract does not have: VR1 to VR5.
 
 use roadstead_access::authorization;
-use roadstead_api::{
-    FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, Rule, RuleChanges, UpstreamOrder, v1,
-};
+use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, Rule, UpstreamOrder, v1};
 use roadstead_base::oci::mirror_namespace::by_namespace;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
@@ -11,6 +9,7 @@ use roadstead_proto::configuration::registry::{Registry, UpstreamId};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 
+use crate::audited_changes::rule_changes;
 use crate::call::SettingsCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -77,9 +76,7 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
         check_prefix(&call, new.as_ref())?;
     }
     let rules = fields.parsed_rules()?;
-    let changes = rules
-        .as_ref()
-        .and_then(|rules| RuleChanges::between(&registry.rules.to_vec(), &rules.to_vec(), ToString::to_string));
+    let changes = rules.as_ref().and_then(|rules| rule_changes(&registry.rules.to_vec(), &rules.to_vec()));
     let command = Command::UpdateRegistry(UpdateRegistry {
         rules,
         anonymous_pull,

@@ -1,6 +1,6 @@
 //! The rules of an upstream (RU1, RU2) and of a registry (RU4).
 
-use roadstead_api::{Rule, RuleChange, RuleChanges, RuleList, v1};
+use roadstead_api::{Rule, RuleChange, RuleList, v1};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::rule::{self as domain, Effect, RegistryRules, RulesError};
 use roadstead_proto::configuration::upstream::Upstream;
@@ -8,6 +8,7 @@ use roadstead_proto::day::Day;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::time::Timestamp;
 
+use crate::audited_changes::rule_changes;
 use crate::call::{Call, check_unchanged};
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -49,7 +50,7 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
         let registry = call.registry(&call.configuration().await?, call.id())?;
         let before = registry.rules.to_vec();
         let rules = changed(&before, &change, call.common.clock.now())?;
-        let changes = RuleChanges::between(&before, &rules.to_vec(), with_reason);
+        let changes = rule_changes(&before, &rules.to_vec());
         let update = UpdateRegistry {
             rules: Some(rules.clone()),
             if_rules: Some(registry.rules),
@@ -63,16 +64,14 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
     Err(ApiError::Changed)
 }
 
-/// The reason for a roll-back or a release belongs into the audit log: the rule may be gone in a week.
-fn with_reason(rule: &domain::Rule) -> String {
-    rule.reason.as_ref().map_or_else(|| rule.to_string(), |reason| format!("{rule} ({reason})"))
-}
-
 /// Pins and releases that have ended are dropped, so that they do not fill the list.
 fn changed(before: &[domain::Rule], change: &RuleChange, now: Timestamp) -> Result<RegistryRules, ApiError> {
     let mut rules = before.to_vec();
     for text in &change.remove {
-        let text = text.parse::<domain::Rule>().map_err(|error| ApiError::field("remove", error))?.to_string();
+        let text = text
+            .parse::<domain::Rule>()
+            .map_err(|error| ApiError::field("remove", format_args!("has a text that {error}")))?
+            .to_string();
         let absent = || ApiError::field("remove", format_args!("names a rule that the registry does not have: {text}"));
         rules.remove(rules.iter().position(|rule| rule.to_string() == text).ok_or_else(absent)?);
     }

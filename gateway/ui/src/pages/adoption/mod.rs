@@ -165,11 +165,16 @@ fn requested(image: &ReplaceableImage) -> ImageName {
     tagged(&image.image, image.tag.as_ref()).linked(Some(image.registry_id))
 }
 
+/// With its host where the name alone would get another image, such as the one that it replaces.
+fn counterpart_name(image: &ReplaceableImage) -> String {
+    let Counterpart { image: repository, tag, .. } = &image.counterpart;
+    image.replacement.clone().unwrap_or_else(|| format!("{repository}:{tag}"))
+}
+
 /// The address of the form for a rule about an image, and for one team or all.
 fn new_rule(image: &ReplaceableImage, team: &str) -> String {
     let name = image.tag.as_ref().map_or_else(|| image.image.clone(), |tag| format!("{}:{tag}", image.image));
-    let Counterpart { image: repository, tag, .. } = &image.counterpart;
-    let instead = image.replacement.clone().unwrap_or_else(|| format!("{repository}:{tag}"));
+    let instead = counterpart_name(image);
     let values =
         Fields::default().with("effect", "warn").with("image", name).with("instead", instead).with("teams", team);
     let lacks = image.replacement.is_none().then_some(image.counterpart.upstream_id.to_string());
@@ -213,8 +218,8 @@ fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
     );
     let detail = match adoption.image_count() {
         0 => format!("Of {} in the last {period}.", counted(pulls, "pull")),
-        1 => format!("1 image has a hardened counterpart and was still pulled {by}."),
-        images => format!("{} have a hardened counterpart and were still pulled {by}.", counted(images, "image")),
+        1 => format!("1 image has a hardened counterpart and was still requested {by}."),
+        images => format!("{} have a hardened counterpart and were still requested {by}.", counted(images, "image")),
     };
     (headline, detail)
 }

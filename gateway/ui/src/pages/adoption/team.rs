@@ -3,13 +3,12 @@
 use askama::Template;
 use roadstead_api::{Adoption, AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
 
-use super::{
-    TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text, tagged, upstream_of,
-};
+use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text, upstream_of};
 use crate::components::{Excerpt, ImageName, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, percent, timestamp};
+use crate::pages::audit;
 use crate::visit::Visit;
 
 /// Projects that a row names.
@@ -131,7 +130,7 @@ impl TeamPage<'_> {
     }
 
     fn audit_address(&self) -> String {
-        let query = Fields::default().with("kind", "pull").with("principal", self.name);
+        let query = Fields::default().with("kind", "pull").with("principal", audit::of_team(self.name));
         query.with("days", self.weeks * 7).link("/ui/audit")
     }
 
@@ -152,7 +151,7 @@ impl TeamPage<'_> {
         {
             return ImageName::new(instead);
         }
-        let name = tagged(&image.counterpart.image, Some(&image.counterpart.tag));
+        let name = ImageName::new(super::counterpart_name(image));
         name.linked(self.registry_of_counterpart(image).map(|registry| registry.common.id))
     }
 

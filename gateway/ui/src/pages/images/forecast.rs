@@ -1,6 +1,6 @@
 //! What a pull of an image would get, in words.
 
-use roadstead_api::{Effect, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
+use roadstead_api::{Cause, Effect, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
 
 use crate::components::Sign;
 use crate::format::{DAY, LocalClock, account, bytes, list, sentence, short_id, timestamp};
@@ -144,9 +144,12 @@ fn without_copy(explained: &Explanation, clock: &LocalClock) -> (String, String)
         (Some(ExplainedUpstream { name, failure: Some(failure), .. }), _) => {
             (format!("is not cached, and “{name}” fails."), sentence(&failure.cause))
         }
+        _ if explained.last_failure.as_ref().is_some_and(|story| story.cause == Cause::NotFound) => {
+            pair("is not cached, and a pull did not find it.", "Check the name and the tag.")
+        }
         _ if allowed().any(|upstream| upstream.hidden) => pair(
             "may come from an upstream of another group.",
-            "Whether it is cached there is shown about a minute after your group has pulled it.",
+            "Whether it is cached there is shown about a minute after a client of your group has pulled it.",
         ),
         (_, Some(deletion)) => {
             let at = Time::parse(&deletion.at).map(|at| near_time(clock, &at.into())).unwrap_or_default();
@@ -155,7 +158,7 @@ fn without_copy(explained: &Explanation, clock: &LocalClock) -> (String, String)
                 &format!("It was purged at {at} by {}. The next pull downloads it again.", account(&deletion.by)),
             )
         }
-        _ => pair("is not cached yet.", "The first pull downloads it from the first upstream that has it."),
+        _ => pair("is not cached.", "A pull downloads it from the first upstream that has it, if any does."),
     }
 }
 
@@ -234,7 +237,7 @@ mod tests {
         let stale = json!({ "answered_by": 1, "freshness": "stale" });
         let partial = json!({ "answered_by": 1, "freshness": "fresh", "stored_images": [{ "blobs": 2, "stored_blobs": 1, "bytes": 0 }] });
         for (changes, of_upstream, expected) in [
-            (json!({}), json!({}), "is not cached yet."),
+            (json!({}), json!({}), "is not cached."),
             (json!({}), json!({ "not_here": true }), "was not found at any upstream."),
             (json!({}), json!({ "failure": failure }), "is not cached, and “hub” fails."),
             (json!({ "refused": "a rule" }), json!({ "verdict": "denied" }), "may not be pulled."),

@@ -4,9 +4,10 @@ use askama::Template;
 use axum::extract::Path;
 use futures::future::join_all;
 use roadstead_api::{
-    Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag, TeamPulls, Time, v1,
+    Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag, Rule, TeamPulls, Time, v1,
 };
-use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::configuration::rule::{ImageRules, RegistryRules};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 
 use super::forecast::{self, Reason};
 use super::history::History;
@@ -15,6 +16,7 @@ use crate::components::{Bar, Command, Excerpt, ImageName, Sign, State, Unavailab
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{count, counted, short_id, timestamp};
+use crate::pages::audit;
 use crate::visit::Visit;
 
 /// Teams with a row of their own.
@@ -70,11 +72,14 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         Err(error) => (ImageDetails::default(), Some(error)),
     };
     let (mut details, mut failure) = details_of(repository).await;
-    // Logs and reports link to a repository without its host.
-    let pulled_as = details.stored.iter().map(|stored| stored.pulled_as.as_str()).min_by_key(|name| name.len());
-    let pulled_as = pulled_as.unwrap_or(repository).to_owned();
     let mut shared = SharedImages::read(&visit, repository.rsplit('/').next().unwrap_or(repository)).await?;
-    shared.rows.retain(|row| row.usage.registry_id == Some(id) && split_reference(&row.name).0 == repository);
+    shared.rows.retain(|row| row.usage.registry_id == Some(id));
+    // Logs and reports link to a repository without its host.
+    let own_names = details.stored.iter().map(|stored| stored.pulled_as.as_str());
+    let shared_rows = shared.rows.iter().filter(|row| row.usage.image.as_deref() == Some(repository));
+    let names = own_names.chain(shared_rows.map(|row| split_reference(&row.name).0));
+    let pulled_as = names.min_by_key(|name| name.len()).unwrap_or(repository).to_owned();
+    shared.rows.retain(|row| split_reference(&row.name).0 == pulled_as);
     let explain = |details: &ImageDetails| {
         let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
         let most_pulled = most_pulled.or_else(|| shared.rows.iter().find_map(|row| row.usage.tag.as_deref()));
@@ -122,11 +127,12 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     visit.page(&name, &page)
 }
 
-/// The size and the platforms of a tag. `None` if its layers are not stored, or if rules give clients another image or none.
+/// The size and the platforms of a tag. `None` if its layers are not stored, or if rules deny the repository.
 async fn content(visit: &Visit, registry_id: u64, repository: &str, tag: &ImageTag) -> Option<(String, String)> {
-    let query = ExplanationQuery { registry_id, image: with_reference(repository, &tag.tag), team: None };
+    // The query names the digest, because a pin or a cooldown selects another image for the tag.
+    let query = ExplanationQuery { registry_id, image: with_reference(repository, &tag.digest), team: None };
     let explained = visit.api.call(v1::EXPLAIN.fields(&query)).await.ok()?;
-    forecast::size_and_platforms(&explained).filter(|_| explained.digest.as_ref() == Some(&tag.digest))
+    forecast::size_and_platforms(&explained)
 }
 
 /// The registry in the address, else one that has cached the image, else the first one.
@@ -169,7 +175,7 @@ impl ImagePage<'_> {
 
     fn audit_address(&self, team: &str) -> String {
         let query = Fields::default().with("kind", "pull").with("image", self.own_repository());
-        query.with("principal", team).with("days", 30).link("/ui/audit")
+        query.with("principal", audit::of_team(team)).with("days", 30).link("/ui/audit")
     }
 
     fn command(&self, start: &str) -> Command {
@@ -196,6 +202,24 @@ impl ImagePage<'_> {
         self.explained.by_rules.replaces.is_none()
             && tag.tag == self.explained.reference
             && self.explained.answered_by.is_none_or(|id| id == tag.upstream_id)
+    }
+
+    /// The rules that refuse or replace this image for some teams. The headline describes only the visitor's own pull.
+    fn team_rules(&self) -> Vec<String> {
+        let Ok(repository) = self.own_repository().parse::<RepositoryName>() else { return Vec::new() };
+        let tag = split_reference(self.name).1.and_then(|text| text.parse::<Tag>().ok());
+        let text_if_matching = |rule: &Rule| {
+            let of_teams = rule.to_domain().ok().filter(|rule| !rule.teams.is_empty())?;
+            let rules = RegistryRules::new(vec![of_teams]).ok()?;
+            let rules = ImageRules::of_all_clients(&rules, self.visit.clock.now).with_name(&repository);
+            rules.verdict(tag.as_ref()).map(|_| rule.to_string())
+        };
+        self.registry.rules.iter().filter_map(text_if_matching).collect()
+    }
+
+    /// The digest that pulls of a tag get. A pin or a cooldown may select another one than that of the upstream.
+    fn served_digest<'b>(&'b self, tag: &'b ImageTag) -> &'b str {
+        self.explained.digest.as_deref().filter(|_| self.is_shown(tag)).unwrap_or(&tag.digest)
     }
 
     fn counterpart(&self) -> Option<ImageName> {

@@ -63,7 +63,7 @@ async fn show(visit: Visit) -> Result {
     problems.sort_by_key(|problem| problem.sign);
     let mut well = answering;
     if healthy > 0 {
-        well += &format!("{} answered in the last 24 hours. ", counted(healthy, "upstream"));
+        well += &format!("{} answered without a problem in the last 24 hours. ", counted(healthy, "upstream"));
     }
     if unproven > 0 {
         well += &format!("No recent request shows the state of {}.", counted(unproven, "upstream"));

@@ -80,7 +80,7 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
     let helper = match upstream.common.group_id {
         group if visit.may_change(group) => "",
         group if group == visit.caller.group_id => " Tell a maintainer of your group.",
-        _ => " The upstream belongs to another group: tell a maintainer of that group, or an admin.",
+        _ => " The upstream belongs to another group: tell an admin.",
     };
     Problem {
         sign: Sign::Bad,

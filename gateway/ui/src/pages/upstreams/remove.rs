@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::post;
-use roadstead_api::{GroupName, StorageQuery, v1, v4};
+use roadstead_api::{FullUpstream, GroupName, StorageQuery, v1, v4};
 
 use super::address;
 use crate::components::Question;
@@ -19,16 +19,20 @@ pub fn routes() -> Router {
 }
 
 async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
-    let name = visit.upstream(id).await?.common.name;
+    let upstream = visit.upstream(id).await?;
+    let name = &upstream.common.name;
     let registry = visit.registry(visit.form.parsed("registry").ok_or_else(PageError::not_found)?).await?;
     visit.check_may_change(registry.common.group_id)?;
     let link =
         registry.registry_upstreams.iter().find(|link| link.upstream_id == id).ok_or_else(PageError::not_found)?;
+    let undo = if visit.is_foreign(&upstream) {
+        "It belongs to another group, so only an admin can add it again."
+    } else {
+        "Its settings and its cache stay, so it can be added again."
+    };
     let question = Question {
         title: format!("Remove “{name}” from “{}”?", registry.common.name),
-        consequence: "Images that only it has can no longer be pulled from this registry. Its settings and its cache stay, so it \
-                      can be added again."
-            .to_owned(),
+        consequence: format!("Images that only it has can no longer be pulled from this registry. {undo}"),
         keep: "Keep it",
         back: address(id),
         typed: Some(name.clone()),
@@ -40,8 +44,19 @@ async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.done(&format!("/ui/registries/{}", registry.common.id), format!("“{name}” was removed."))
 }
 
+/// A sentence if the upstream is shared, or else nothing.
+async fn other_groups(visit: &Visit, upstream: &FullUpstream) -> Result<&'static str> {
+    let registries = visit.registries().await?;
+    let is_own =
+        |id| registries.iter().any(|one| one.common.id == id && one.common.group_id == upstream.common.group_id);
+    let is_shared = upstream.registry_upstreams.iter().any(|link| !is_own(link.registry_id));
+    Ok(if is_shared { " Other groups use this upstream too, and their pulls are affected." } else { "" })
+}
+
 async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
-    let upstream = visit.upstream(id).await?.common;
+    let upstream = visit.upstream(id).await?;
+    let others = other_groups(&visit, &upstream).await?;
+    let upstream = upstream.common;
     visit.check_may_change(upstream.group_id)?;
     let query = StorageQuery { group_id: Some(GroupName::Id(upstream.group_id)), group_by: None };
     let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await;
@@ -50,7 +65,7 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         used.map(|used| format!("This frees {}. ", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
     let question = Question {
         title: format!("Purge the images of “{}”?", upstream.name),
-        consequence: format!("{}The next pulls download them again.", freed.unwrap_or_default()),
+        consequence: format!("{}The next pulls download them again.{others}", freed.unwrap_or_default()),
         keep: "Keep them",
         back: address(id),
         typed: None,
@@ -63,12 +78,15 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    let upstream = visit.upstream(id).await?.common;
+    let upstream = visit.upstream(id).await?;
+    let others = other_groups(&visit, &upstream).await?;
+    let upstream = upstream.common;
     visit.check_may_change(upstream.group_id)?;
     let question = Question {
         title: format!("Delete “{}”?", upstream.name),
-        consequence: "Its password, its rules and its cached images are deleted. No registry can deliver images that only it has."
-            .to_owned(),
+        consequence: format!(
+            "Its password, its rules and its cached images are deleted. No registry can deliver images that only it has.{others}"
+        ),
         keep: "Keep it",
         back: address(id),
         typed: Some(upstream.name.clone()),

@@ -80,7 +80,12 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
 
 async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> String {
     let query = RuleTrialQuery { rule: rule.to_string(), days: Some(7) };
-    let past = match visit.api.call(v1::TRY_RULE.id(upstream.common.id).fields(&query)).await {
+    let trial = visit.api.call(v1::TRY_RULE.id(upstream.common.id).fields(&query)).await;
+    let scope = match &trial {
+        Ok(trial) if trial.has_other_groups => "That counts only your group, and other groups use this upstream too. ",
+        _ => "",
+    };
+    let past = match trial {
         Ok(trial) if trial.principals == 0 => "It would have refused no pull of the last 7 days. ".to_owned(),
         Ok(trial) if trial.pulls == 0 => "It would have refused clients that already have the image. ".to_owned(),
         Ok(trial) => format!("It would have refused {} in the last 7 days. ", counted(trial.pulls, "pull")),
@@ -90,7 +95,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
         rule.effect == Effect::Allow && upstream.rules.iter().all(|other| other.effect == Effect::Deny);
     let others = if is_first_allow { " Images that no rule allows are refused then." } else { "" };
     format!(
-        "{past}It applies at once in every registry that asks “{}”, also to cached images.{others} {MIRRORS_GO_PAST}",
+        "{past}{scope}It applies at once in every registry that asks “{}”, also to cached images.{others} {MIRRORS_GO_PAST}",
         upstream.common.name
     )
 }
