@@ -24,7 +24,7 @@ type AnswerPromise = Promise<fn(&Case<'_>) -> Option<bool>>;
 const NAMES: &str = "Rules, `owns` and groups hold for every form of a name.";
 
 const RULES: &str = "A rule that refuses or replaces a name comes first, then a pin, then a cooldown.";
-const WARNINGS: &str = "Until its date, a rule only warns";
+const WARNINGS: &str = "Before its `from` date, a rule only warns";
 
 /// Describes the first violation of each promise. `tolerance` is added to all promised times: it is how long the work of
 /// a gateway may take, and a change until it has reached all gateways.
