@@ -148,18 +148,20 @@ fn upstream_settings(upstream: &api::FullUpstream) -> Value {
     let all = json!(upstream);
     let names = api::spec::upstream_settings().map(|field| field.name.as_str()).chain(["name", "url"]);
     let mut settings: Value = names.map(|name| (name, all[name].clone())).collect();
-    settings["username"] = json!(upstream.common.username.as_deref().map(user_name));
+    settings["username"] = json!(upstream.common.username.as_deref().map(abbreviated));
     settings["ca"] = json!(upstream.ca.as_ref().map(|pem| Digest::sha256(pem.as_bytes()).to_string()));
     settings["rules"] = texts(&upstream.rules);
     settings
 }
 
-/// A long user name is cut: it may be an access token that was typed into the wrong field.
-fn user_name(name: &str) -> String {
+/// A long user name loses its middle: it may be an access token that was typed into the wrong field.
+fn without_middle(name: &str) -> String {
     const WHOLE_UP_TO: usize = 24;
-    const BEGINNING: usize = 12;
-    let name = abbreviated(name);
-    if name.chars().count() <= WHOLE_UP_TO { name } else { name.chars().take(BEGINNING).chain(['…']).collect() }
+    const END: usize = 6;
+    match name.chars().count() {
+        ..=WHOLE_UP_TO => name.to_owned(),
+        length => name.chars().take(END).chain(['…']).chain(name.chars().skip(length - END)).collect(),
+    }
 }
 
 /// Only the pair of user name and password can be compared, so the password of another user counts as another one.
@@ -182,7 +184,9 @@ fn differences(old: &Value, new: &Value) -> Vec<FieldChange> {
         if old == new || (is_whole && (field == "name" || *old == false || *new == false)) {
             return None;
         }
-        let change = FieldChange { field: field.clone(), old: text(old, new), new: text(new, old) };
+        let shown = |text: String| if field == "username" { without_middle(&text) } else { text };
+        let change =
+            FieldChange { field: field.clone(), old: text(old, new).map(shown), new: text(new, old).map(shown) };
         (change.old.is_some() || change.new.is_some()).then_some(change)
     };
     fields.into_iter().filter_map(difference).collect()
@@ -209,8 +213,12 @@ mod tests {
 
     #[test]
     fn an_access_token_in_place_of_the_user_name_is_cut() {
-        assert_eq!(user_name("robot$platform+ci"), "robot$platform+ci");
-        assert_eq!(user_name("dckr_pat_AbCdEfGhIjKlMnOpQrStUvWxYz0"), "dckr_pat_AbC…");
+        let [old, new] =
+            ["robot$platform+ci", "dckr_pat_AbCdEfGhIjKlMnOpQrStUvWxYz0"].map(|name| json!({ "username": name }));
+        assert_eq!(
+            json!(differences(&old, &new)),
+            json!([{ "field": "username", "old": "robot$platform+ci", "new": "dckr_p…vWxYz0" }])
+        );
     }
 
     #[test]

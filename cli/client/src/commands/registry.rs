@@ -2,6 +2,7 @@
 
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupName, GroupQuery, RegistryFields, v1, v4};
 use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::exit::progress;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
@@ -129,13 +130,17 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
         Command::Update { registry, name, settings } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
-            // The settings come first: they are refused more often, and a new name changes the prefix.
-            let mut changed = with_settings(api, &registry, &settings).await?;
-            if fields != RegistryFields::default() {
-                let action = format!("change the name and the description of registry {registry}");
-                api.call(action, v4::UPDATE_REGISTRY.id(registry.id).fields(&fields)).await?;
-                changed = find(api, &registry.id.to_string()).await?;
+            // The name comes first, so that a command that fails has not opened the registry.
+            let is_renamed = fields != RegistryFields::default();
+            if is_renamed {
+                api.call(format!("change registry {registry}"), v4::UPDATE_REGISTRY.id(registry.id).fields(&fields))
+                    .await?;
             }
+            let changed = with_settings(api, &registry, &settings).await.inspect_err(|_| {
+                if is_renamed {
+                    progress(format_args!("The name and the description are saved, but not the other settings."));
+                }
+            })?;
             CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), changed)
         }
         Command::Delete { registry } => {

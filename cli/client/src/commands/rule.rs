@@ -188,7 +188,7 @@ fn summary(trial: &RuleTrial, rule: &domain::Rule, is_of_registry: bool) -> Stri
         );
     }
     if rule.effect == domain::Effect::Deny {
-        let _ = writeln!(text, "{MIRRORS_GO_PAST}");
+        let _ = writeln!(text, "{}", MIRRORS_GO_PAST.replace(". ", ".\n"));
     }
     if trial.has_other_groups {
         text.push_str(

@@ -112,7 +112,7 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
         return paragraph(0, &why.summary) + &paragraph(0, &why.advice);
     };
     let outcome = match story.failed {
-        true if terms.has_no_error() => "The log shows no failed pull. Another pull of its image failed.",
+        true if terms.has_no_error() => "The log has no known error of a pull. Some pull of its image failed.",
         true => "The pull failed.",
         false => "The client got what it requested.",
     };

@@ -11,7 +11,7 @@ pub const UNKNOWN: &str = "-";
 const LEAST_WIDTHS: [usize; 2] = [19, 10];
 const GAP: &str = "  ";
 /// If breaks at spaces do not suffice, a long name breaks after one of these. A digest has none.
-const NAME_SEPARATORS: [char; 3] = ['/', '-', '.'];
+const NAME_SEPARATORS: [char; 2] = ['/', '-'];
 
 /// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further lines.
 pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {

@@ -126,7 +126,7 @@ impl<'a> WhyPage<'a> {
             _ if cause == Cause::Slow => "The pull worked, but it was slow.".to_owned(),
             Some(story) if !story.failed => format!("The pull worked, although {reason}."),
             Some(_) if SearchTerms::of(self.visit.query.text("q")).has_no_error() => {
-                format!("The log shows no failed pull. Another pull of its image failed because {reason}.")
+                format!("The log has no known error of a pull. Some pull of its image failed because {reason}.")
             }
             _ => format!("The pull failed because {reason}."),
         };

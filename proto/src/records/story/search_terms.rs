@@ -28,7 +28,10 @@ enum Symptom {
 const SYMPTOMS: [(Symptom, &[&str]); 11] = [
     (Symptom::OfClient(Cause::ClientDiskFull), &["no space left on device", "disk quota exceeded"]),
     (Symptom::Status(401), &["401 unauthorized", "unauthorized:"]),
-    (Symptom::Status(403), &["403 forbidden", "may not be pulled", "pull access denied for"]),
+    (
+        Symptom::Status(403),
+        &["403 forbidden", "may not be pulled", "pull access denied for", "access to the resource is denied"],
+    ),
     (Symptom::Status(404), &["manifest unknown", "manifest_unknown", ": not found", "404 not found"]),
     (Symptom::Status(429), &["429 too many requests", "toomanyrequests"]),
     (Symptom::Status(502), &["502 bad gateway", "502 (bad gateway)"]),
@@ -46,6 +49,8 @@ const SYMPTOMS: [(Symptom, &[&str]); 11] = [
             "while waiting for connection",
             "no such host",
             "no route to host",
+            "context deadline exceeded",
+            "handshake timeout",
         ],
     ),
 ];
@@ -76,7 +81,7 @@ pub struct SearchTerms {
     images: Vec<ImageReference>,
     digests: Vec<Digest>,
     symptoms: Vec<Symptom>,
-    /// The images are from a log that shows no failed pull.
+    /// The images are from a log without any known error of a pull.
     has_no_error: bool,
     /// The error is Docker Hub's and names nothing, as `docker pull` prints it after its mirror has failed.
     is_from_docker_hub: bool,
@@ -278,7 +283,7 @@ impl SearchTerms {
             .then(|| Self { images: self.images.clone(), ..Self::default() })
     }
 
-    /// Whether the text is a log that names images, but shows no failed pull.
+    /// Whether the text is a log that names images, but has no known error of a pull.
     pub fn has_no_error(&self) -> bool {
         self.has_no_error
     }

@@ -92,9 +92,9 @@ pub(super) async fn run(
             created => {
                 let created = created?;
                 let tested = test_password(api, &created, no_test).await?;
-                let exposure = (registry.anonymous_pull && created.account().is_some()).then(|| {
+                let exposure = (!registry.needs_token && created.account().is_some()).then(|| {
                     format!(
-                        "\nWarning: registry `{}` allows anonymous pulls, so any client can pull what this account can read.\n",
+                        "\nWarning: registry `{}` needs no token, so its clients can pull all that this account can read.\n",
                         cell(registry.name())
                     )
                 });
