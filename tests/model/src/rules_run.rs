@@ -83,7 +83,8 @@ pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut Std
             let rules: Vec<Value> = run.rules.iter().map(|rule| rule.to_json(digest, time)).collect();
             run.call("PATCH", &registry, json!({ "rules": rules })).await?;
         }
-        world.wait_until(now + ROUND / 2.0).await;
+        // On a busy machine the rounds fall behind. The change must still reach both gateways before the first pull.
+        world.wait_until((now + ROUND / 2.0).max(world.now() + ROUND / 4.0)).await;
         for (team, token) in TEAMS.into_iter().zip(&tokens) {
             let direct =
                 (!images.is_empty() && team == TEAMS[round % 2]).then(|| (repository, Some(pick(random, &images))));
