@@ -22,13 +22,15 @@ pub(super) struct AuditedChange {
     /// `None` if the settings were not compared, as after a refusal.
     pub(super) values: Option<Vec<FieldChange>>,
     pub(super) rules: Option<RuleChanges>,
+    /// Whether it may have changed who gets which images. Its record is then never summarised.
+    pub(super) changes_access: bool,
 }
 
 /// The kind of the object is the part of `action` before the dot.
 fn change(action: &'static str, id: Option<u64>, name: Option<&str>, group: Option<GroupId>) -> AuditedChange {
     let kind = action.split_once('.').map_or(action, |(kind, _)| kind);
     let object = ObjectLine { kind: kind.to_owned(), id, name: name.map(str::to_owned) };
-    AuditedChange { action, object, group, related: Vec::new(), values: None, rules: None }
+    AuditedChange { action, object, group, related: Vec::new(), values: None, rules: None, changes_access: false }
 }
 
 /// Describes a connection test, of a stored upstream or of a new one. The target is recorded, because connection tests

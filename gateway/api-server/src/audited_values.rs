@@ -1,23 +1,50 @@
 //! Finds the names and the old and new values for the audit record of a change (pure).
 //!
-//! They come from the configuration before and after the change, which has no secret in the clear. If two requests change one
-//! object at the same moment, each record may also show the values of the other.
+//! They come from the configuration before and after the change, which has no secret in the clear. If an admin or another gateway
+//! changes the same object at the same moment, each record may show the values of the other change.
 
 use std::collections::BTreeSet;
 
 use roadstead_api::{self as api, FieldChange, HIDDEN, ObjectLine};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::text::abbreviated;
 use serde_json::{Value, json};
 
-use crate::audited_changes::AuditedChange;
+use crate::audited_changes::{AuditedChange, rule_changes};
 
 /// Longest value in a record, in characters.
 const VALUE_MAX: usize = limits::DESCRIPTION_MAX;
+
+/// The settings of registries and upstreams that do not decide who gets which images. Every other one counts as access.
+const NO_ACCESS_FIELDS: [&str; 9] = [
+    "description",
+    "cache_validity_hours",
+    "cache_validity_seconds",
+    "stale_if_error_seconds",
+    "hardened",
+    "counterparts",
+    "warm_up_images",
+    "warm_up_platforms",
+    "warm_up_every_hours",
+];
+
+/// Whether a command can change access. [`complete`] decides by the values, if they are known.
+pub(super) fn may_change_access(command: &Command) -> bool {
+    !matches!(
+        command,
+        Command::PurgeRegistry(_)
+            | Command::PurgeUpstream(_)
+            | Command::PurgeEntry(_)
+            | Command::CreateCleanupPolicy { .. }
+            | Command::UpdateCleanupPolicy(_)
+            | Command::DeleteCleanupPolicy(_)
+    )
+}
 
 /// Adds names and values to a change. `after` is `None` if it was refused.
 pub(super) fn complete(
@@ -37,6 +64,28 @@ pub(super) fn complete(
     }
     change.values =
         after.map(|after| differences(&old, &new).into_iter().chain(password(&change.object, before, after)).collect());
+
+    // An update of a registry or an upstream. Its rules may have changed since the handler has read them.
+    if let Some(values) = &change.values
+        && let Some(mut old) = rules(&change.object, before)
+        && let Some(mut new) = after.and_then(|after| rules(&change.object, after))
+    {
+        change.rules = rule_changes(&old, &new);
+        for rules in [&mut old, &mut new] {
+            rules.retain(|rule| rule.effect != Effect::Warn);
+        }
+        let is_access = |value: &FieldChange| value.field != "rules" && !NO_ACCESS_FIELDS.contains(&&*value.field);
+        change.changes_access &= old != new || values.iter().any(is_access);
+    }
+}
+
+fn rules(object: &ObjectLine, all: &Configuration) -> Option<Vec<Rule>> {
+    let id = object.id?;
+    match object.kind.as_str() {
+        "registry" => Some(find_registry(all, id)?.rules.to_vec()),
+        "upstream" => Some(all.upstreams.iter().find(|one| one.id.0 == id)?.settings.rules.as_slice().to_vec()),
+        _ => None,
+    }
 }
 
 fn related(command: &Command, all: &Configuration) -> Option<Vec<ObjectLine>> {
@@ -62,15 +111,16 @@ pub(super) fn group_path(all: &Configuration, id: GroupId) -> Option<&str> {
     all.groups.iter().find(|group| group.id == id).map(|group| group.path.as_str())
 }
 
-/// An upstream that another group shares with the registry has that group before its name.
+/// An upstream that another group shares with the registry has that group before its name. A name that is not unique has the ID
+/// after it.
 fn upstream_name(all: &Configuration, registry: &Registry, id: UpstreamId) -> Option<String> {
     let upstream = all.upstreams.iter().find(|upstream| upstream.id == id)?;
-    let name = &upstream.settings.name;
-    Some(if upstream.group == registry.group {
-        name.clone()
-    } else {
-        format!("{}/{name}", group_path(all, upstream.group)?)
-    })
+    let mut name = upstream.settings.name.clone();
+    if all.upstreams.iter().any(|other| other.id != id && other.group == upstream.group && other.settings.name == name)
+    {
+        name = format!("{name} ({id})");
+    }
+    Some(if upstream.group == registry.group { name } else { format!("{}/{name}", group_path(all, upstream.group)?) })
 }
 
 fn lookup_order(all: &Configuration, registry: &Registry) -> Vec<String> {
@@ -204,7 +254,12 @@ fn text(value: &Value, other: &Value) -> Option<String> {
         (Value::Array(items), _) => items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
         _ => value.to_string(),
     };
-    (!text.is_empty()).then(|| text.chars().take(VALUE_MAX).chain(text.chars().nth(VALUE_MAX).map(|_| '…')).collect())
+    (!text.is_empty()).then(|| cut(&text))
+}
+
+/// A text as a record may have it.
+pub(super) fn cut(text: &str) -> String {
+    text.chars().take(VALUE_MAX).chain(text.chars().nth(VALUE_MAX).map(|_| '…')).collect()
 }
 
 #[cfg(test)]

@@ -25,13 +25,15 @@ use serde_json::Value;
 use tracing::info;
 
 use crate::audited_changes::{AuditedChange, described};
-use crate::audited_values;
+use crate::audited_values::{self, cut, may_change_access};
 use crate::error::ApiError;
 use crate::pagination::{ListExtent, PageParams};
 use crate::reply::Reply;
 use crate::services::{
     AccessServices, Common, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
 };
+
+const NO_ROOM_FOR_RECORDS: &str = "the group has made too many changes today, and the audit log has no room for more: ask an admin, or try again after midnight UTC";
 
 /// A call of the management API with verified credentials and parsed parameters.
 #[derive(Clone)]
@@ -157,10 +159,27 @@ impl Call {
         open_shared_upstreams: bool,
         rules: Option<RuleChanges>,
     ) -> Result<(Outcome, Configuration), ApiError> {
+        let mut turn = None;
+        if let Some(group) = self.limited_group() {
+            turn = Some(self.common.change_turns.take(&group).await);
+            if may_change_access(&command) && !self.common.audit.has_room_for_change(group, rules.is_some()) {
+                let attempt = described(&command, None, &self.common.snapshots.current());
+                self.record(attempt, NO_ROOM_FOR_RECORDS.to_owned()).await;
+                return Err(ApiError::field("base", NO_ROOM_FOR_RECORDS));
+            }
+        }
         // In its own task, so that the change is recorded even if the client disconnects.
         let call = self.clone();
-        let task = tokio::spawn(async move { call.apply_and_record(command, open_shared_upstreams, rules).await });
+        let task = tokio::spawn(async move {
+            let _turn = turn;
+            call.apply_and_record(command, open_shared_upstreams, rules).await
+        });
         task.await.map_err(|error| ApiError::Internal(error.to_string()))?
+    }
+
+    /// The group whose limits apply to the changes of the caller. Admins have none.
+    fn limited_group(&self) -> Option<GroupId> {
+        (self.caller.role != Role::Admin).then_some(self.caller.group)
     }
 
     async fn apply_and_record(
@@ -182,11 +201,14 @@ impl Call {
             command: Box::new(command.clone()),
         };
         let applied = self.common.meta.propose(checked).await;
-        if !matches!(applied, Err(MetaError::Refused(_))) {
+        let may_be_applied = !matches!(applied, Err(MetaError::Refused(_)));
+        if may_be_applied {
             self.common.changes.fetch_add(1, Ordering::Relaxed);
         }
         let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
-        let mut change = AuditedChange { rules, ..described(&command, applied.as_ref().ok(), &snapshot) };
+        let changes_access = may_be_applied && may_change_access(&command);
+        let mut change =
+            AuditedChange { rules, changes_access, ..described(&command, applied.as_ref().ok(), &snapshot) };
         info!(request = ?self.request, principal.kind, principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
         let result = match applied {
             Ok(outcome) => self.common.after_a_change().await.map(|after| (outcome, after)),
@@ -216,7 +238,10 @@ impl Call {
 
     /// Records in the audit log what the caller did or tried to do.
     pub(super) async fn record(&self, what: AuditedChange, outcome: String) {
-        let AuditedChange { action, object, related, group, values, rules } = what;
+        let AuditedChange { action, object, related, group, values, mut rules, changes_access } = what;
+        for text in rules.iter_mut().flat_map(|rules| rules.added.iter_mut().chain(&mut rules.removed)) {
+            *text = cut(text);
+        }
         let was_compared = values.is_some();
         let mut changes = values.unwrap_or_default();
         changes.retain(|change| change.field != "rules" || rules.is_none());
@@ -240,9 +265,13 @@ impl Call {
             fields,
             changes,
             rules,
-            outcome,
+            outcome: cut(&outcome),
         };
-        self.common.audit.change(record).await;
+        if changes_access {
+            self.common.audit.access_change(record, self.limited_group()).await;
+        } else {
+            self.common.audit.change(record).await;
+        }
     }
 
     /// How large the configuration may be after a change by this caller.

@@ -129,6 +129,7 @@ pub struct DiagnosisServices {
 pub struct MaintenanceServices {
     pub scrubber: Arc<Scrubber>,
     pub warm_up: Arc<WarmUp>,
+    pub warm_up_turns: ConcurrencyLimits<GroupId>,
 }
 
 /// What every call may use: the metadata, the audit log and the settings of this gateway.
@@ -144,6 +145,9 @@ pub struct Common {
     pub anonymous_pull: AnonymousPull,
     /// The number of changes that were made through this gateway.
     pub changes: AtomicU64,
+    /// A group makes one change at a time. Each makes all gateways load the configuration, and its audit record has the
+    /// difference between the configurations before and after it.
+    pub change_turns: ConcurrencyLimits<GroupId>,
     /// Cancelled when the gateway stops.
     pub draining: CancellationToken,
 }

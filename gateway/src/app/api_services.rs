@@ -25,6 +25,9 @@ const STORY_SEARCHES_MAX: usize = 4;
 /// Concurrent reports on usage. Each holds some weeks of statistics in memory.
 const USAGE_REPORTS_MAX: usize = 4;
 const USAGE_REPORTS_OF_A_GROUP_MAX: usize = 2;
+/// Images that requests warm up at the same time. Each has several downloads.
+const WARM_UPS_MAX: usize = 64;
+const WARM_UPS_OF_A_GROUP_MAX: usize = 8;
 
 pub(super) fn api_services(services: &Services) -> api::Services {
     let config = &services.config;
@@ -41,6 +44,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             region: config.region.clone(),
             anonymous_pull: config.anonymous_pull,
             changes: AtomicU64::new(0),
+            change_turns: ConcurrencyLimits::new(usize::MAX, 1),
             draining: services.health.draining().clone(),
         }),
         router: api::RouterServices {
@@ -97,6 +101,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         maintenance: Arc::new(api::MaintenanceServices {
             scrubber: Arc::clone(&services.scrubber),
             warm_up: Arc::clone(&services.warm_up),
+            warm_up_turns: ConcurrencyLimits::new(WARM_UPS_MAX, WARM_UPS_OF_A_GROUP_MAX),
         }),
     }
 }

@@ -178,5 +178,6 @@ fn warm_up_schedule(services: &Services) -> WarmUpSchedule {
         session,
         snapshots,
         metrics: metrics.registries,
+        configuration_per_group: services.config.limits.configuration_per_group,
     }
 }

@@ -15,6 +15,10 @@ use super::weeks::PulledImage;
 /// Registries besides Docker Hub at which a name is public if it can be pulled without credentials.
 const PUBLIC_HOSTS: [&str; 6] =
     ["quay.io", "ghcr.io", "gcr.io", "mcr.microsoft.com", "registry.k8s.io", "public.ecr.aws"];
+/// Most hardened upstreams of a group at which counterparts are looked for. Each may be asked for the tags of every pulled image.
+const SEARCHED_MAX: usize = 20;
+/// Most upstreams for whose images the exceptions are kept, up to a megabyte each.
+const SOURCES_KEPT_MAX: usize = 32;
 
 /// A repository at a hardened upstream that may have the counterpart.
 pub(super) struct Candidate {
@@ -54,13 +58,22 @@ impl GroupUpstreams {
         self.views.values().filter(|view| view.upstream.settings.hardened)
     }
 
+    /// Whether counterparts are looked for at all hardened upstreams.
+    pub(super) fn is_fully_searched(&self) -> bool {
+        self.hardened().count() <= SEARCHED_MAX
+    }
+
     /// Where to look for the counterpart of an image that came from `source`, in order.
     pub(super) fn candidates(&mut self, image: &PulledImage, source: &UpstreamSettings) -> Vec<Candidate> {
         let may_be_private = Self::may_be_private(&image.repository, source);
+        if self.exceptions.len() > SOURCES_KEPT_MAX {
+            self.exceptions.clear();
+        }
         let qualified = self.exceptions.entry(image.upstream).or_insert_with(|| {
             let namespaces: Vec<Namespace> = source.namespaces().collect();
             let hardened = self.views.values().filter(|view| view.upstream.settings.hardened);
             hardened
+                .take(SEARCHED_MAX)
                 .map(|view| (Arc::clone(view), view.upstream.settings.counterparts.qualified(&namespaces)))
                 .collect()
         });
@@ -96,7 +109,9 @@ impl GroupUpstreams {
         let short = repository.as_str().strip_prefix("library/").and_then(|name| name.parse().ok());
         let names: Vec<RepositoryName> = short.into_iter().chain([repository.clone()]).collect();
         let mut candidates = Vec::new();
-        for view in self.hardened().filter(|view| owners.iter().all(|owner| *owner == view.upstream.id)) {
+        for view in
+            self.hardened().take(SEARCHED_MAX).filter(|view| owners.iter().all(|owner| *owner == view.upstream.id))
+        {
             let candidate =
                 |name: &RepositoryName| Candidate { view: Arc::clone(view), repository: name.clone(), tag: None };
             candidates.extend(names.iter().map(candidate));

@@ -11,3 +11,4 @@ pub(crate) mod rule_trial;
 pub(crate) mod rules;
 pub mod tag_lists;
 pub(crate) mod weeks;
+mod work_limit;

@@ -20,6 +20,7 @@ use super::closest_tag::{closest_tag, newer_tag};
 use super::counterparts::{Candidate, GroupUpstreams};
 use super::tag_lists::{TagList, TagLists};
 use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, requests};
+use super::work_limit::WorkLimit;
 
 /// How long a report waits for lists of tags, all weeks together.
 const LISTS_WAIT: Duration = Duration::from_secs(5);
@@ -42,6 +43,7 @@ enum Lookup {
 pub struct AdoptionReport<'a> {
     lists: &'a TagLists,
     wait_until: Instant,
+    work: WorkLimit,
     groups: HashMap<GroupId, GroupUpstreams>,
     /// Includes upstreams that no registry uses any more.
     upstreams: HashMap<UpstreamId, &'a Upstream>,
@@ -67,6 +69,8 @@ impl<'a> AdoptionReport<'a> {
         Self {
             lists,
             wait_until: Instant::now() + LISTS_WAIT,
+            work: WorkLimit::default(),
+            is_complete: groups.values().all(GroupUpstreams::is_fully_searched),
             groups,
             upstreams: configuration.upstreams.iter().map(|upstream| (upstream.id, upstream)).collect(),
             lookups: HashMap::new(),
@@ -74,7 +78,6 @@ impl<'a> AdoptionReport<'a> {
             teams: HashMap::new(),
             team_count: 0,
             replaceable: HashMap::new(),
-            is_complete: true,
         }
     }
 
@@ -144,15 +147,19 @@ impl<'a> AdoptionReport<'a> {
                 self.is_complete = false;
                 break;
             }
+            let Some(candidates) = self.work.run(|| group.candidates(image, &source.settings)).await else {
+                self.is_complete = false;
+                break;
+            };
             self.lookups.insert(image.clone(), Lookup::Unchecked);
-            searches.push((image, group.candidates(image, &source.settings)));
+            searches.push((image, candidates));
         }
         let candidates: Vec<&Candidate> = searches.iter().flat_map(|(_, candidates)| candidates).collect();
         self.lists.load(candidates, self.wait_until).await;
         for (image, candidates) in &searches {
-            self.lookups.insert(PulledImage::clone(image), first_counterpart(self.lists, image, candidates));
-            // Yields, because thousands of images would delay the pulls that run on this thread.
-            tokio::task::consume_budget().await;
+            let lookup = self.work.run(|| first_counterpart(self.lists, image, candidates)).await;
+            self.is_complete &= lookup.is_some();
+            self.lookups.insert(PulledImage::clone(image), lookup.unwrap_or(Lookup::Absent));
         }
     }
 

@@ -13,18 +13,20 @@ use roadstead_proto::records::statistics::{Counts, team};
 use roadstead_proto::time::Timestamp;
 
 use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls};
+use super::work_limit::WorkLimit;
 
 /// Most pairs of image and principal in a result, some 200 bytes each in the answer.
 const REFUSED_MAX: usize = 20_000;
 
 /// Whether the rule applies to the pull of an image by an account.
-type Applies = Box<dyn Fn(&PulledImage, &str) -> bool + Send>;
+type Applies = Box<dyn Fn(&PulledImage, &str) -> bool + Send + Sync>;
 
 /// A trial that is being added up.
 pub struct RuleTrialReport {
     /// `None` for the trial at a registry, whose pulls are selected when they are read.
     upstream: Option<UpstreamId>,
     applies: Applies,
+    work: WorkLimit,
     upstream_pulls: u64,
     total: Counts,
     refused: BTreeMap<(PulledImage, String), Counts>,
@@ -66,6 +68,7 @@ impl RuleTrialReport {
         Self {
             upstream,
             applies,
+            work: WorkLimit::default(),
             upstream_pulls: 0,
             total: Counts::default(),
             refused: BTreeMap::new(),
@@ -73,15 +76,19 @@ impl RuleTrialReport {
         }
     }
 
-    pub fn add(&mut self, week: WeekOfPulls) {
+    pub async fn add(&mut self, week: WeekOfPulls) {
         self.is_complete &= week.is_complete;
         // The rule would also refuse a client that has the image and only looks up its tag.
         for AccountPulls { image, account, counts, .. } in week.pulls.into_iter().chain(week.lookups) {
             if self.upstream.is_some_and(|upstream| upstream != image.upstream) {
                 continue;
             }
+            let Some(applies) = self.work.run(|| (self.applies)(&image, &account)).await else {
+                self.is_complete = false;
+                return;
+            };
             self.upstream_pulls = self.upstream_pulls.saturating_add(counts.pulls);
-            if !(self.applies)(&image, &account) {
+            if !applies {
                 continue;
             }
             self.total.add(counts);
@@ -153,8 +160,8 @@ mod tests {
         WeekOfPulls { from: Day(1), to: Day(7), pulls: pulls.into(), lookups: Vec::new(), is_complete: true }
     }
 
-    #[test]
-    fn a_trial_decides_as_a_pull_does() {
+    #[tokio::test]
+    async fn a_trial_decides_as_a_pull_does() {
         for (current, added, expected) in [
             (&[][..], "deny python", 1 + 2 + 4),
             (&[], "deny docker.io/library/python:3.11", 2),
@@ -175,7 +182,7 @@ mod tests {
                 updated_at: now,
             };
             let mut report = RuleTrialReport::new(&upstream, added.parse().unwrap()).unwrap();
-            report.add(week());
+            report.add(week()).await;
             let trial = report.finish(7, false);
             assert_eq!((trial.pulls, trial.upstream_pulls), (expected, 15), "{current:?} {added}");
         }

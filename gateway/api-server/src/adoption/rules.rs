@@ -7,15 +7,21 @@ use roadstead_proto::configuration::rule::{Effect, ImageRules};
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::time::Timestamp;
 
-pub fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
+use super::work_limit::WorkLimit;
+
+pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
+    let mut work = WorkLimit::default();
     for image in &mut adoption.images {
         let Some(view) = snapshot.registries.get(&RegistryId(image.registry_id)) else { continue };
         image.replacement = name_in(view, &image.counterpart);
         let Ok(repository) = image.image.parse() else { continue };
         let tag = image.tag.as_ref().and_then(|tag| tag.parse().ok());
         for one in &mut image.principals {
-            let rules = ImageRules::of_client(&view.registry.rules, || one.principal.clone(), now);
-            one.rule = applied(&rules.with_name(&repository), &repository, tag.as_ref());
+            let find_rule = || {
+                let rules = ImageRules::of_client(&view.registry.rules, || one.principal.clone(), now);
+                one.rule = applied(&rules.with_name(&repository), &repository, tag.as_ref());
+            };
+            adoption.is_complete &= work.run(find_rule).await.is_some();
         }
     }
 }

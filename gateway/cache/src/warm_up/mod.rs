@@ -19,6 +19,7 @@ use roadstead_api::Platform;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::oci::manifest;
+use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_proto::cache::entry::{ContentKind, Descriptor, EntryRef};
 use roadstead_proto::cache::object::ReferencedObject;
 use roadstead_proto::clock::Clock;
@@ -54,6 +55,8 @@ const ATTEMPTS: usize = 3;
 const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 /// Concurrent downloads of one image.
 const DOWNLOADS: usize = 4;
+
+static NO_SIGNATURES: LogLimit = LogLimit::new();
 
 /// Downloads images and other content without a client.
 pub struct WarmUp {
@@ -163,6 +166,7 @@ impl WarmUp {
             let is_source = view.upstream.id == upstream;
             match self.signatures(&whole.at(view), &manifests).await {
                 Err(error) if is_source => return Err(error),
+                Err(_) if !NO_SIGNATURES.allows() => {}
                 Err(error) => {
                     warn!(upstream = %view.label, repository = %whole.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
                 }
@@ -299,6 +303,7 @@ impl WarmUp {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
                 Err(WarmUpError::Fetch(error)) if error.is_temporary() => return Err(WarmUpError::Signatures(error)),
                 // Some registries always answer like this, also to a client.
+                Err(WarmUpError::Fetch(_)) if !NO_SIGNATURES.allows() => {}
                 Err(WarmUpError::Fetch(error)) => {
                     warn!(repository = %permit.repository(), %tag, error = error.detail(), "a warm-up leaves out signatures that the upstream does not deliver");
                 }

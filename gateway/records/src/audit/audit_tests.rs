@@ -501,8 +501,11 @@ async fn a_full_queue_drops_records_and_delays_no_pull() {
 
 #[tokio::test]
 async fn anonymous_pulls_leave_room_in_the_queue() {
-    let (log, mut events) =
-        AuditLog::new(Arc::new(ManualClock::at(NOON)), AuditMetrics::new(&Telemetry::new().unwrap().meter()));
+    let (log, mut events) = AuditLog::new(
+        Arc::default(),
+        Arc::new(ManualClock::at(NOON)),
+        AuditMetrics::new(&Telemetry::new().unwrap().meter()),
+    );
     for principal in std::iter::repeat_n(Principal::Anonymous, AUDIT_QUEUE).chain([ci()]) {
         log.pull(AuditedPull { principal, ..audited_pull("a/b:1", Method::GET) }, outcome(200, "hit"), 1);
     }
@@ -786,8 +789,11 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
 async fn a_filter_matches_the_fields_of_a_record() {
     let pull = |principal: Principal, image: &str, upstream: u64| {
         let pull = AuditedPull { principal, ..audited_pull(image, Method::GET) };
-        let (log, mut events) =
-            AuditLog::new(Arc::new(ManualClock::at(NOON)), AuditMetrics::new(&Telemetry::new().unwrap().meter()));
+        let (log, mut events) = AuditLog::new(
+            Arc::default(),
+            Arc::new(ManualClock::at(NOON)),
+            AuditMetrics::new(&Telemetry::new().unwrap().meter()),
+        );
         log.pull(pull, PullOutcome { upstream: Some(UpstreamId(upstream)), ..outcome(200, "hit") }, 1);
         match events.try_recv() {
             Ok(super::log::AuditEvent::Pull(pull)) => {

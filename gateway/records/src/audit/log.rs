@@ -5,10 +5,13 @@ use std::sync::Arc;
 use roadstead_access::authentication::Principal;
 use roadstead_base::metrics::AuditMetrics;
 use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::day::Day;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use tokio::sync::mpsc;
 
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, UNKNOWN};
+use super::space_limit::AuditSpace;
 
 /// Most audit records that wait to be written, some 500 bytes each. Further ones are dropped: a pull never waits for its record.
 pub(super) const AUDIT_QUEUE: usize = 16_384;
@@ -17,20 +20,22 @@ pub(super) const AUDIT_QUEUE: usize = 16_384;
 pub(super) enum AuditEvent {
     Pull(Box<PullRecord>),
     Change(Box<ChangeRecord>),
+    /// A change that is never merged with others.
+    AccessChange(Box<ChangeRecord>),
 }
 
 impl AuditEvent {
     pub(super) fn at(&self) -> Timestamp {
         match self {
             Self::Pull(record) => record.at,
-            Self::Change(record) => record.at,
+            Self::Change(record) | Self::AccessChange(record) => record.at,
         }
     }
 
     pub(super) fn is_signed_in(&self) -> bool {
         match self {
             Self::Pull(record) => matches!(record.pull.principal, Principal::Authenticated(_)),
-            Self::Change(record) => record.principal.kind != UNKNOWN,
+            Self::Change(record) | Self::AccessChange(record) => record.principal.kind != UNKNOWN,
         }
     }
 
@@ -38,7 +43,7 @@ impl AuditEvent {
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::Pull(record) => record.bytes,
-            Self::Change(_) => 0,
+            Self::Change(_) | Self::AccessChange(_) => 0,
         }
     }
 }
@@ -46,15 +51,20 @@ impl AuditEvent {
 /// Sends records to the writer task.
 pub struct AuditLog {
     events: mpsc::Sender<AuditEvent>,
+    space: Arc<AuditSpace>,
     clock: Arc<dyn Clock>,
     metrics: AuditMetrics,
 }
 
 impl AuditLog {
     /// Returns the log and the receiver for its writer.
-    pub(super) fn new(clock: Arc<dyn Clock>, metrics: AuditMetrics) -> (Self, mpsc::Receiver<AuditEvent>) {
+    pub(super) fn new(
+        space: Arc<AuditSpace>,
+        clock: Arc<dyn Clock>,
+        metrics: AuditMetrics,
+    ) -> (Self, mpsc::Receiver<AuditEvent>) {
         let (events, records) = mpsc::channel(AUDIT_QUEUE);
-        (Self { events, clock, metrics }, records)
+        (Self { events, space, clock, metrics }, records)
     }
 
     /// Records the end of a pull. `bytes` were sent since its previous record.
@@ -80,7 +90,27 @@ impl AuditLog {
 
     /// Records a change. Changes are few and none is dropped, so this waits while the queue is full.
     pub async fn change(&self, record: ChangeRecord) {
-        if self.events.send(AuditEvent::Change(Box::new(record))).await.is_err() {
+        self.send_change(AuditEvent::Change(Box::new(record))).await;
+    }
+
+    /// Records a change of access, which is never summarised. It counts towards the daily limit of the group `by`.
+    pub async fn access_change(&self, record: ChangeRecord, by: Option<GroupId>) {
+        if let Some(group) = by {
+            let bytes = record.clone().line("").encode().len();
+            self.space.add_access_change(Day::of(self.clock.now()), group, bytes as u64);
+        }
+        self.send_change(AuditEvent::AccessChange(Box::new(record))).await;
+    }
+
+    /// Whether a group may make another change today. Changes of rules have the largest records. They end earlier, so that the group
+    /// can still close a registry or replace a password.
+    pub fn has_room_for_change(&self, group: GroupId, has_rules: bool) -> bool {
+        let (used, allowed) = self.space.add_access_change(Day::of(self.clock.now()), group, 0);
+        used < if has_rules { allowed / 2 } else { allowed }
+    }
+
+    async fn send_change(&self, event: AuditEvent) {
+        if self.events.send(event).await.is_err() {
             self.metrics.dropped("queue", 1);
         }
     }

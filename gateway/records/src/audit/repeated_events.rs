@@ -1,5 +1,7 @@
 //! Decides which pulls and changes get a record of their own, and which are counted in a common one. A client that
 //! repeats a pull without end, or that invents names, can therefore neither fill the log nor push out what others did.
+//!
+//! A change of access always gets its own record. Its limit is [`super::log::AuditLog::has_room_for_change`].
 
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
@@ -103,6 +105,9 @@ impl EventMerger {
         encode: impl Fn(&AuditEvent) -> Vec<u8>,
     ) -> Option<SpoolLine> {
         let at = event.at();
+        if matches!(event, AuditEvent::AccessChange(_)) {
+            return Some(SpoolLine { at, bytes: encode(&event) });
+        }
         if Day::of(at) != self.day {
             self.day = Day::of(at);
             self.bytes = Default::default();
@@ -212,7 +217,9 @@ fn client_hash(event: &AuditEvent) -> u64 {
             let network = ClientNetwork::from(record.pull.client);
             seeded.hash_one((principal.kind, principal.token, principal.account, network))
         }
-        AuditEvent::Change(record) => seeded.hash_one((
+        AuditEvent::Change(record) | AuditEvent::AccessChange(record) => seeded.hash_one((
+            // The system writes records about all groups, and one of them must not use up its share.
+            record.group,
             &record.principal.kind,
             record.principal.id,
             record.principal.subject.as_ref().unwrap_or(&record.principal.name),
@@ -239,7 +246,7 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
             let all = is_full.then_some((request, response, part, by_rules));
             seeded.hash_one((client, detail, pull.registry, repository, all))
         }
-        AuditEvent::Change(record) => {
+        AuditEvent::Change(record) | AuditEvent::AccessChange(record) => {
             let action = (detail != Detail::Client).then_some(&record.action);
             let object = (&record.object, &record.related);
             let all = is_full.then_some((object, &record.fields, &record.changes, &record.rules, &record.outcome));
@@ -276,7 +283,7 @@ mod tests {
     fn encode(event: &AuditEvent) -> Vec<u8> {
         match event {
             AuditEvent::Pull(pull) => pull.line("gw", ResolvedNames::default()),
-            AuditEvent::Change(change) => change.clone().line("gw").encode(),
+            AuditEvent::Change(change) | AuditEvent::AccessChange(change) => change.clone().line("gw").encode(),
         }
     }
 
@@ -341,6 +348,20 @@ mod tests {
         assert_eq!(written, EQUAL_RECORDS as usize);
         assert!(merger.add(change(2), DAILY_MAX, encode).is_some());
         assert_eq!(images(&merger.take(encode)), [("upstream.update".to_owned(), 990)]);
+    }
+
+    #[test]
+    fn the_records_of_the_system_about_one_group_leave_room_for_those_about_others() {
+        let mut merger = EventMerger::default();
+        let mut object_of_record = |group, upstream| {
+            let mut record = change(NOON, "upstream.sign_in", ("upstream", upstream), 255);
+            record.principal = roadstead_api::PrincipalLine::system();
+            record.group = Some(roadstead_proto::configuration::registry::GroupId(group));
+            let line = merger.add(AuditEvent::Change(Box::new(record)), DAILY_MAX, encode)?;
+            serde_json::from_slice::<serde_json::Value>(&line.bytes).unwrap()["object"]["id"].as_u64()
+        };
+        assert!((0..2000).filter_map(|upstream| object_of_record(1, upstream)).count() < 1000);
+        assert_eq!(object_of_record(2, 5000), Some(5000));
     }
 
     #[test]

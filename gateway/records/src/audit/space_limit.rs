@@ -1,7 +1,11 @@
 //! The space of the audit log in the object store of the region: its limit, and how much a gateway may write in a day.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::day::Day;
 use roadstead_proto::limits::AUDIT_SEGMENT_BYTES;
 
 /// The limit in a bucket without a budget: half a billion records.
@@ -9,6 +13,9 @@ pub const AUDIT_MAX_BYTES: u64 = 50_000_000_000;
 /// The records of one day may take this part of the limit before compression, which shrinks them to a seventh. So whatever clients
 /// do, the log reaches back for weeks.
 const DAYS_MIN: u64 = 4;
+/// What a group's changes of access may take in a day, however large the log is: some 50,000 changes. This also limits how many
+/// registries and upstreams it can create and delete, whose statistics outlive them.
+const ACCESS_CHANGES_MAX_BYTES: u64 = 32 * 1024 * 1024;
 
 /// What a file takes on a disk, which gives space in blocks.
 pub(super) fn stored_size(bytes: u64) -> u64 {
@@ -21,11 +28,18 @@ pub struct AuditSpace {
     limit: AtomicU64,
     gateways: AtomicU64,
     stored: AtomicU64,
+    /// The bytes of each group's changes of access on one day.
+    access_changes: Mutex<(Day, HashMap<GroupId, u64>)>,
 }
 
 impl Default for AuditSpace {
     fn default() -> Self {
-        Self { limit: AUDIT_MAX_BYTES.into(), gateways: 1.into(), stored: AUDIT_MAX_BYTES.into() }
+        Self {
+            limit: AUDIT_MAX_BYTES.into(),
+            gateways: 1.into(),
+            stored: AUDIT_MAX_BYTES.into(),
+            access_changes: Mutex::default(),
+        }
     }
 }
 
@@ -57,5 +71,17 @@ impl AuditSpace {
     /// still names what happened last.
     pub(super) fn daily_max(&self) -> u64 {
         (self.limit() / DAYS_MIN / self.gateways.load(Ordering::Relaxed)).max(AUDIT_SEGMENT_BYTES / 4)
+    }
+
+    /// Adds to what a group's changes of access have taken today. Returns that sum, and how much they may take: as much as all
+    /// groups leave free.
+    pub(super) fn add_access_change(&self, today: Day, group: GroupId, bytes: u64) -> (u64, u64) {
+        let (day, by_group) = &mut *self.access_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(day, today) != today {
+            by_group.clear();
+        }
+        *by_group.entry(group).or_default() += bytes;
+        let free = self.daily_max().saturating_sub(by_group.values().sum());
+        (by_group[&group], free.min(ACCESS_CHANGES_MAX_BYTES))
     }
 }

@@ -94,7 +94,7 @@ pub fn open(
 ) -> std::io::Result<(Arc<AuditLog>, AuditTasks, AuditReader)> {
     let AuditStorage { dir, gateway, segments, format, space, sequence, floor } = storage;
     let spool = AuditSpool::open(dir.clone(), &gateway, sequence, floor)?;
-    let (log, events) = AuditLog::new(Arc::clone(&clock), metrics.clone());
+    let (log, events) = AuditLog::new(Arc::clone(&space), Arc::clone(&clock), metrics.clone());
     let segment_closed = Arc::new(Notify::new());
     let reader = AuditReader::new(dir.clone(), segments.clone(), format.clone(), metrics.clone());
     let uploader = Uploader {
@@ -160,7 +160,7 @@ impl AuditWriter {
     pub(super) async fn write(&mut self, events: Vec<AuditEvent>) {
         let pulls = events.iter().filter_map(|event| match event {
             AuditEvent::Pull(pull) => Some(&**pull),
-            AuditEvent::Change(_) => None,
+            AuditEvent::Change(_) | AuditEvent::AccessChange(_) => None,
         });
         let snapshot = self.snapshots.current();
         self.observer.observe(&pulls.collect::<Vec<_>>(), &snapshot);
@@ -255,7 +255,7 @@ impl AuditWriter {
 fn encode(event: &AuditEvent, gateway: &str, snapshot: &Snapshot) -> Vec<u8> {
     match event {
         AuditEvent::Pull(pull) => pull.line(gateway, names(snapshot, pull)),
-        AuditEvent::Change(change) => change.clone().line(gateway).encode(),
+        AuditEvent::Change(change) | AuditEvent::AccessChange(change) => change.clone().line(gateway).encode(),
     }
 }
 

@@ -4,8 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_base::metrics::AuditMetrics;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
@@ -19,11 +21,15 @@ use super::batch_sender::{BatchSender, Buffer};
 const ROWS_PER_COMMAND: usize = 1000;
 /// Rows that are kept while the metadata is unavailable, some 400 bytes each.
 const WAITING_MAX: usize = 3 * limits::IMAGE_ROWS_MAX as usize;
+/// Concurrent queries. Each may make a node read a million rows.
+const QUERIES_MAX: usize = 8;
+const QUERIES_OF_A_GROUP_MAX: usize = 4;
 
 /// See the module documentation.
 pub struct Statistics {
     sender: Arc<BatchSender<UnsentRows>>,
     meta: Arc<dyn MetaStore>,
+    queries: ConcurrencyLimits<GroupId>,
     metrics: AuditMetrics,
 }
 
@@ -44,7 +50,8 @@ impl Buffer for UnsentRows {
 
 impl Statistics {
     pub fn new(meta: Arc<dyn MetaStore>, metrics: AuditMetrics) -> Self {
-        Self { sender: Arc::new(BatchSender::new(Arc::clone(&meta), UnsentRows::default())), meta, metrics }
+        let queries = ConcurrencyLimits::new(QUERIES_MAX, QUERIES_OF_A_GROUP_MAX);
+        Self { sender: Arc::new(BatchSender::new(Arc::clone(&meta), UnsentRows::default())), meta, queries, metrics }
     }
 
     /// Adds the counts of a row to those with the same period and labels.
@@ -64,18 +71,50 @@ impl Statistics {
         self.sender.flush().await;
     }
 
-    /// Runs a query. Without a quorum, one node answers with what it has.
-    pub async fn read(&self, query: &StatisticsQuery) -> Result<StatisticsPage, MetaError> {
-        match self.meta.statistics(query, Consistency::Linearizable).await {
-            Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) => {
-                self.meta.statistics(query, Consistency::Local).await
+    /// Runs a query when the group of the caller has its turn. Without a quorum, one node answers with what it has.
+    pub async fn read(&self, caller: GroupId, query: &StatisticsQuery) -> Result<StatisticsPage, MetaError> {
+        let slot = self.queries.take(&caller).await;
+        let meta = Arc::clone(&self.meta);
+        let query = query.clone();
+        // In a task, because the node goes on reading if the client disconnects.
+        let read = tokio::spawn(async move {
+            let _slot = slot;
+            match meta.statistics(&query, Consistency::Linearizable).await {
+                Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) => {
+                    meta.statistics(&query, Consistency::Local).await
+                }
+                answer => answer,
             }
-            answer => answer,
-        }
+        });
+        read.await.map_err(|error| MetaError::Unavailable(error.to_string()))?
     }
 
     /// Sends every minute until `stop`, and once more after it.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         self.sender.run(&stop).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_base::telemetry::Telemetry;
+    use roadstead_proto::clock::ManualClock;
+    use roadstead_proto::records::statistics::Series;
+    use roadstead_proto::time::Timestamp;
+    use roadstead_state::memory::InMemoryMeta;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_queries_of_a_group_wait_for_each_other_and_not_for_those_of_other_groups() {
+        let meta = Arc::new(InMemoryMeta::new(Arc::new(ManualClock::at(Timestamp(0)))));
+        let statistics = Statistics::new(meta, AuditMetrics::new(&Telemetry::new().unwrap().meter()));
+        let _running = [(); QUERIES_OF_A_GROUP_MAX].map(|()| statistics.queries.try_take(&GroupId(1)));
+        let query = StatisticsQuery::total(Series::Totals, Timestamp(0), Timestamp(1));
+        for (group, is_answered) in [(1, false), (2, true)] {
+            let answer = timeout(Duration::from_secs(1), statistics.read(GroupId(group), &query)).await;
+            assert_eq!(answer.is_ok(), is_answered);
+        }
     }
 }

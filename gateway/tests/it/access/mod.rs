@@ -1,6 +1,7 @@
 //! Who may pull what.
 
 mod content_access;
+mod group_limits;
 mod jobs;
 pub(crate) mod rules;
 mod shared_upstreams;

@@ -31,6 +31,9 @@ use self::cloud_api::{CloudApi, Login, Renewed};
 use crate::error::UpstreamFault;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Most renewals that one check starts for a group, which may have thousands of accounts. A pull that needs a password does not wait
+/// for this.
+const RENEWALS_OF_A_GROUP_MAX: usize = 4;
 /// A password is renewed after half of its lifetime, and at the latest after this. A revoked key then shows hours before pulls fail.
 const RENEWED_AFTER_MAX: Duration = Duration::from_secs(10 * 60);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
@@ -116,6 +119,7 @@ impl Passwords {
             let is_renewed = |view: &Arc<UpstreamView>| view.upstream.settings.auth.method != AuthMethod::Password;
             loop {
                 let mut failing = BTreeMap::new();
+                let mut started = BTreeMap::<GroupId, usize>::new();
                 for view in snapshots.current().upstreams().filter(|view| is_renewed(view)) {
                     let account = self.accounts.get_or_default(&view.source);
                     let PasswordState { renew_at, failure, .. } = account.state();
@@ -124,9 +128,14 @@ impl Passwords {
                         let failure = (view.upstream.group, view.source.clone(), now, UpstreamFault::NotRenewed(cause));
                         failing.insert(view.upstream.id, failure);
                     }
+                    // Files are read with each check, and only admins can name them.
+                    let is_file = view.upstream.settings.auth.method == AuthMethod::File;
+                    let started = started.entry(view.upstream.group).or_default();
                     if renew_at <= now
+                        && (is_file || *started < RENEWALS_OF_A_GROUP_MAX)
                         && let Ok(renewal) = Arc::clone(&account.renewal).try_lock_owned()
                     {
+                        *started += usize::from(!is_file);
                         let (passwords, view) = (Arc::clone(self), Arc::clone(view));
                         tokio::spawn(async move {
                             passwords.renew(&view, &account).await;

@@ -2,6 +2,7 @@
 
 use roadstead_access::authentication::Principal;
 use roadstead_api::{ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
+use roadstead_cache::upkeep::warm_up_schedule::FAILURES_KEPT;
 use roadstead_cache::warm_up::{WarmUpError, WarmUpProgress, WarmUpRequest};
 use roadstead_proto::configuration::registry::{Registry, WarmUp};
 use roadstead_proto::configuration::token::Role;
@@ -37,9 +38,20 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
             registry,
             platforms: &platforms,
         };
+        let mut failures = 0;
+        let mut failed = |image: String, error: &WarmUpError| {
+            failures += 1;
+            if failures <= FAILURES_KEPT {
+                info!(request = ?call.request, image, error = error.detail(), "an image could not be downloaded");
+            }
+            WarmedImage::failed(image, if call.caller.role == Role::Admin { error.detail() } else { error.to_string() })
+        };
         let mut stored = Vec::new();
         for name in fields.image_names() {
-            match warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await {
+            let turn = call.services.warm_up_turns.take(&call.caller.group).await;
+            let result = warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await;
+            drop(turn);
+            match result {
                 Ok(image) => {
                     let repository = Some(image.permit.repository().to_string());
                     let upstream =
@@ -47,12 +59,12 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
                     progress.send(&WarmedImage { repository, upstream, ..warmed(&name, &image.progress, true) }).await;
                     stored.push((name, image));
                 }
-                Err(error) => progress.send(&failed(&call, name, &error)).await,
+                Err(error) => progress.send(&failed(name, &error)).await,
             }
         }
         for (name, image) in stored {
             if warm_up.is_deleted(&image).await {
-                progress.send(&failed(&call, name, &WarmUpError::Deleted)).await;
+                progress.send(&failed(name, &WarmUpError::Deleted)).await;
             }
         }
     });
@@ -70,12 +82,6 @@ fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage
         is_complete,
         error: None,
     }
-}
-
-fn failed(call: &MaintenanceCall, image: String, error: &WarmUpError) -> WarmedImage {
-    info!(request = ?call.request, image, error = error.detail(), "an image could not be downloaded");
-    let error = if call.caller.role == Role::Admin { error.detail() } else { error.to_string() };
-    WarmedImage::failed(image, error)
 }
 
 fn reply(registry: &Registry) -> Result<Reply, ApiError> {

@@ -82,7 +82,7 @@ async fn count(
         report.add_refused(position, week).await;
     }
     let mut adoption = report.finish();
-    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now());
+    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now()).await;
     let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
     let rows = principals + (1 + adoption.teams.len()) * adoption.weeks.len();
     Ok(Count { is_provisional: adoption.unchecked_images > 0, result: Arc::new(adoption), rows_read, rows })
@@ -125,7 +125,7 @@ async fn with_pulls(
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     let mut weeks = read_weeks(call, Series::Images, group, registry, days).await;
     while let Some(week) = weeks.next().await {
-        report.add(week?);
+        report.add(week?).await;
     }
     Ok(report)
 }
@@ -157,7 +157,7 @@ pub(super) async fn read_weeks(
             most_pulled_first: true,
             ..StatisticsQuery::total(series, from.start(), to.after(1).start())
         };
-        Ok(WeekOfPulls::new(from, to, statistics.read(&query).await?))
+        Ok(WeekOfPulls::new(from, to, statistics.read(call.caller.group, &query).await?))
     };
     let weeks = weeks::weeks(Day::of(call.common.clock.now()), days);
     futures::stream::iter(weeks).map(read_week).buffered(QUERIES_AT_ONCE).boxed()

@@ -232,7 +232,7 @@ async fn count_pulls(
         report.add(week).await;
     }
     let mut adoption = report.finish();
-    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now());
+    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now()).await;
     for replaceable in adoption.images {
         let Ok(repository) = replaceable.image.parse() else { continue };
         let without_host = format!("{}:{}", replaceable.counterpart.image, replaceable.counterpart.tag);

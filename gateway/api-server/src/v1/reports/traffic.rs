@@ -147,7 +147,7 @@ fn is_used_by(configuration: &Configuration, upstream: UpstreamId, group: GroupI
 }
 
 async fn read(call: &ReportCall, query: &StatisticsQuery) -> Result<(TrafficSpan, Vec<StatisticsRow>), MetaError> {
-    let page = call.services.statistics.read(query).await?;
+    let page = call.services.statistics.read(call.caller.group, query).await?;
     // The answer does not claim a time of which nothing is kept.
     let kept_days = if query.reads_days() { limits::STATISTICS_KEPT_DAYS } else { limits::HALF_HOURS_KEPT_DAYS };
     let oldest = Day::of(call.common.clock.now()).before(kept_days).start();

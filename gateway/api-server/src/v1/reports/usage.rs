@@ -83,7 +83,8 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
         ..StatisticsQuery::total(Series::Images, from, to)
     };
     call.services.statistics.flush().await;
-    let StatisticsPage { rows, has_next, is_cut } = call.services.statistics.read(&statistics_query).await?;
+    let StatisticsPage { rows, has_next, is_cut } =
+        call.services.statistics.read(call.caller.group, &statistics_query).await?;
     let rows: Vec<_> = rows.into_iter().map(|row| Usage::new(row, by_day)).collect();
     let reply = call.paged(page, &rows, ListExtent { has_next, total: None })?;
     let mut headers = HeaderMap::new();

@@ -6,6 +6,8 @@ use reqwest::Method;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Fault, Kind};
 use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::day::Day;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
@@ -248,4 +250,22 @@ async fn a_group_sees_only_its_own_pulls_of_a_shared_upstream() {
     );
     assert_eq!(office.admin().get(path).await.body["pulls"], 3);
     office.other_maintainer().get(path).await.not_found();
+}
+
+#[tokio::test]
+async fn counterparts_are_looked_for_at_twenty_upstreams_of_a_group() {
+    let office = with_hardened_upstream().await;
+    let catalogue = format!("http://{}", office.world.upstreams[1].addr());
+    for number in 0..24 {
+        let mut settings = UpstreamSettings::new("more", format!("{catalogue}/p{number}").parse().unwrap());
+        settings.hardened = true;
+        let create = Command::CreateUpstream { registry: RegistryId(1), settings, at_most: 30 };
+        office.world.meta.propose(create).await.unwrap();
+    }
+    // Only the last upstream names a counterpart.
+    let exception = json!({ "counterparts": ["ruby = ruby:3"] });
+    assert_eq!(office.maintainer().patch("/api/v1/upstreams/26", exception).await.status, 200);
+    office.record_pulls(1, &[(0, 1, "library/ruby:3", "token:ci", 1)]).await;
+    let report = office.adoption("").await;
+    assert_eq!((&report["images"], &report["is_complete"]), (&json!([]), &json!(false)));
 }
