@@ -45,14 +45,18 @@ pub struct ImageReference {
 #[error("is no image reference: write it as for docker pull, such as library/alpine:3.20")]
 pub struct ImageReferenceError;
 
+/// Whether a word of a command is an option whose value is the next word.
+pub(crate) fn takes_value(word: &str) -> bool {
+    word.starts_with('-') && !word.contains('=') && !SWITCHES.contains(&word)
+}
+
 /// The image that a command of a container client pulls; a description if it names none or several, so that its passwords are not repeated. Any other text is returned as it is.
 pub fn without_command(text: &str) -> &str {
     let words: Vec<&str> = text.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
-    if let Some(image) = words.iter().find_map(|word| word.strip_prefix("docker://")) {
+    if let Some(image) = words.iter().find_map(|word| word.strip_prefix("docker://").or(word.strip_prefix("oci://"))) {
         return image;
     }
     let Some(program) = words.iter().skip(1).position(|word| *word == "pull") else { return text.trim() };
-    let takes_value = |word: &str| word.starts_with('-') && !word.contains('=') && !SWITCHES.contains(&word);
     let mut images = words[program + 1..].windows(2).filter(|pair| !takes_value(pair[0]) && !pair[1].starts_with('-'));
     match (images.next(), images.next()) {
         (Some(pair), None) => pair[1],

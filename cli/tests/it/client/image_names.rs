@@ -165,6 +165,7 @@ async fn a_warm_up_of_a_folder_names_what_it_leaves_out() {
     }
     let told = console.types(&["cache", "warm", folder.path().to_str().unwrap()]);
     assert!(told.code == Some(0) && !told.err.contains("requirements"), "{told:?}");
+    assert!(told.out.contains("The list may be incomplete"), "{told:?}");
     for text in ["build-${TARGETARCH}", "Dockerfile", "/assets/logo.png", "images.txt", "vendor"] {
         assert!(told.err.contains(&format!("{text} is skipped")), "{text}: {told:?}");
     }

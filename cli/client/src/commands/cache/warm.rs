@@ -72,7 +72,10 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         let mut results = download(api, id, &warm_up).await?;
         failed = number - results.iter().filter(|image| image.is_complete).count();
         results.extend(unreadable.into_iter().map(|(image, reason)| WarmedImage::failed(image, reason)));
-        let table = format!("{}\nRegistry: {}\n", rows(&COLUMNS, &results), cell(&registry.common.name));
+        let mut table = format!("{}\nRegistry: {}\n", rows(&COLUMNS, &results), cell(&registry.common.name));
+        if !skipped.is_empty() {
+            table.push_str("The list may be incomplete: the messages before it name what is skipped.\n");
+        }
         say(CommandOutput::new(table, json!(results)));
     }
     if failed == 0 { Ok(()) } else { Err(ClientError::NotWarm { failed, number }) }

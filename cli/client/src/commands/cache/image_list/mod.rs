@@ -1,7 +1,9 @@
 //! Finds the images in arguments, lists, YAML files, Dockerfiles, and folders of these.
 
+mod chart;
 mod dockerfile;
 mod mention;
+mod text_file;
 mod yaml;
 mod yaml_tree;
 
@@ -47,7 +49,7 @@ impl ImageList {
         for argument in without_pull_command(arguments) {
             let path = Path::new(argument);
             if argument == "-" {
-                list.add_file(Path::new("standard input"), std::io::read_to_string(std::io::stdin()));
+                list.add_file(Path::new("standard input"), text_file::read(std::io::stdin()));
             } else if path.is_dir() {
                 list.add_folder(path);
                 if argument.parse::<ImageReference>().is_ok() {
@@ -57,13 +59,15 @@ impl ImageList {
                     );
                 }
             } else if is_file(path) {
-                list.add_file(path, std::fs::read_to_string(path));
+                list.add_file(path, text_file::open(path));
             } else {
                 list.add_image(argument);
             }
         }
+        list.skipped.retain(|(text, _)| !list.images.contains(text));
         if list.images.is_empty() && list.unreadable.is_empty() && !arguments.is_empty() {
-            list.unreadable.push((arguments.join(" "), "it names no image".to_owned()));
+            let reason = if list.skipped.is_empty() { "it names no image" } else { "all that it names is skipped" };
+            list.unreadable.push((arguments.join(" "), reason.to_owned()));
         }
         list
     }
@@ -90,7 +94,7 @@ impl ImageList {
             } else if path.is_file() && looks_like_list(&path) {
                 self.skip(path.display().to_string(), "pass this file itself if it is a list of images");
             } else if path.is_file() && (has_ending(&path, &["yaml", "yml", "json"]) || is_dockerfile(&path)) {
-                match std::fs::read_to_string(&path) {
+                match text_file::open(&path) {
                     Ok(text) if has_ending(&path, &["json"]) && !text.contains("\"apiVersion\"") => {}
                     text => self.add_file(&path, text),
                 }
@@ -119,8 +123,8 @@ impl ImageList {
             Ok(text) => text,
             Err(error) => return self.unreadable.push((name(), format!("it cannot be read: {error}"))),
         };
-        // Some editors write a byte order mark.
-        let text = text.trim_start_matches('\u{feff}');
+        // Some editors write a byte order mark, which `cat` moves to the middle of a stream.
+        let text = &text.replace('\u{feff}', "");
         let lines =
             || text.lines().map(|line| line.split('#').next().unwrap_or(line).trim()).filter(|line| !line.is_empty());
         let is_of_yaml = |line: &str| {
@@ -132,8 +136,8 @@ impl ImageList {
         {
             mentions = dockerfile::mentions(text);
         } else if has_ending(path, &["yaml", "yml"]) || lines().any(is_of_yaml) {
-            for (number, document) in (1..).zip(yaml_tree::documents(text)) {
-                match yaml_tree::parse(document) {
+            for (number, (document, root)) in (1..).zip(yaml_tree::documents(text)) {
+                match root {
                     Ok(root) => mentions.extend(yaml::mentions(&root, path)),
                     Err(_) if document.contains("{{") => self.skip(name(), yaml::OF_CHART),
                     Err(error) => {
@@ -169,7 +173,7 @@ fn looks_like_list(path: &Path) -> bool {
     has_ending(path, &["txt"])
         && !is_dockerfile(path)
         && (path.file_name().is_some_and(|name| name.to_string_lossy().contains("image"))
-            || std::fs::read_to_string(path).is_ok_and(has_image))
+            || text_file::open(path).is_ok_and(has_image))
 }
 
 fn has_ending(path: &Path, endings: &[&str]) -> bool {
@@ -252,6 +256,91 @@ mod tests {
             assert_eq!(list.images, images, "{list:?}");
             assert_eq!((skipped(&list), list.unreadable.len()), (left_out.to_vec(), 0), "{list:?}");
         }
+    }
+
+    #[test]
+    fn yaml_is_read_as_widely_as_by_compose_and_kubectl() {
+        let wrong: Vec<_> = [
+            "a:\n  args: [\n    x,\n  ]\n  image: a/b",
+            "a:\n  env: {\n\tx: y,\n}\n  image: a/b",
+            "a:\n  run: \"x\ny\"#z\n  image: a/b",
+            "args: [cat, -]\nrun:\n|\n x\nimage:\ta/b",
+            "# x\n\t# y\na: 1\n\t\nimage: a/b\nrun: |\n  x",
+            "run: \"it\\'s\"\nvolume: {emptyDir:}\nimage: a/b",
+            "%YAML 1.1\n---\na: &a a/b\n...\n---\r\n\u{feff}image: *a\r\n",
+            "services: {a: {image: a/old, image: a/b}}",
+            "services: {a: {image: a/b, build: !reset null}, b: {image: !reset a/old}}",
+            "services: {a: {volumes: [{type: image, source: a/b}, {type: volume, source: c}]}}",
+            "{\"kind\": \"Service\", \"note\": \"\\ud83d\\ude00\"}\n{\"kind\": \"Pod\", \"image\": \"a/b\"}",
+        ]
+        .into_iter()
+        .map(|text| (text, list_of(text)))
+        .filter(|(_, list)| list.images != ["a/b"] || !list.unreadable.is_empty())
+        .collect();
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    #[test]
+    fn files_in_other_encodings_are_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf16 = || "\u{feff}image: a/b\r\n".encode_utf16();
+        for bytes in [
+            utf16().flat_map(u16::to_le_bytes).collect(),
+            utf16().flat_map(u16::to_be_bytes).collect(),
+            b"# caf\xe9\nFROM a/b\n".to_vec(),
+        ] {
+            std::fs::write(&file, &bytes).unwrap();
+            assert_eq!(ImageList::of(&[file.path().display().to_string()]).images, ["a/b"], "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn aliases_are_bounded() {
+        let repeated = |number: usize, line: fn(usize) -> String| (1..number).map(line).collect::<String>();
+        let wide = repeated(60, |at| format!("a{at}: &a{at} [*a{0}, *a{0}]\n", at - 1));
+        assert_eq!(list_of(&format!("a0: &a0 {{image: a/b}}\n{wide}")).images, ["a/b"]);
+        let deep = "a0: &a0 x\n".to_owned() + &repeated(300, |at| format!("a{at}: &a{at} [*a{}]\n", at - 1));
+        let keys = repeated(1500, |at| format!("k{at}: 1, "));
+        let merged = format!("a: &a {{{keys}}}\n") + &repeated(1500, |at| format!("b{at}: {{<<: *a}}\n"));
+        for text in [&deep, &merged, "image: *unknown", "a: [!tag, b]]"] {
+            assert_eq!(list_of(text).unreadable.len(), 1, "{text:.40}");
+        }
+    }
+
+    #[test]
+    fn charts_in_registries_are_downloaded_or_named() {
+        let rows = [
+            ("spec: {url: 'oci://r.io/c', ref: {tag: stable}}", &["r.io/c:stable"][..], "the content of r.io/c:stable"),
+            ("spec: {url: 'oci://r.io/c', ref: {tag: '1', semver: 1.x}}", &[], "oci://r.io/c"),
+            ("spec: {type: oci, url: 'oci://r.io/charts'}", &[], "oci://r.io/charts"),
+            ("spec: {chart: {spec: {chart: c, version: 1.2.3, sourceRef: {name: r}}}}", &[], "the chart c"),
+            ("spec: {chart: 'oci://r.io/c', version: 1.2.3}", &["r.io/c:1.2.3"], "the content of r.io/c:1.2.3"),
+            (
+                "source: {repoURL: r.io, chart: c, targetRevision: 1.2.3}",
+                &["r.io/c:1.2.3"],
+                "the content of r.io/c:1.2.3",
+            ),
+            ("source: {repoURL: 'https://r.io', chart: c, targetRevision: 1.2.3}", &[], "the chart c"),
+            (
+                "dependencies: [{name: c, repository: 'oci://r.io/', version: 1.2.3+4}]",
+                &["r.io/c:1.2.3_4"],
+                "the content of r.io/c:1.2.3_4",
+            ),
+            ("dependencies: [{name: c, repository: 'oci://r.io', version: 1.x.x}]", &[], "oci://r.io/c"),
+            ("dependencies: [{name: c, repository: 'https://r.io', version: 1.2.3}]", &[], "the chart c"),
+            ("script: ['helm install x oci://r.io/c --version 1']", &[], "oci://r.io/c"),
+            ("resources: [a.yaml, 'https://r.io/b.yaml']", &[], "https://r.io/b.yaml"),
+            ("spec: {sidecarImage: 'a/b:1'}", &[], "a/b:1"),
+            ("{kind: Pod, image: <your-image>}", &[], "<your-image>"),
+            ("image: {{ .Values.image }}", &[], "{{ .Values.image }}"),
+        ];
+        let wrong: Vec<_> = rows
+            .into_iter()
+            .map(|(text, images, left_out)| (list_of(text), text, images, left_out))
+            .filter(|(list, _, images, left_out)| list.images != *images || skipped(list) != [*left_out])
+            .collect();
+        assert!(wrong.is_empty(), "{wrong:#?}");
+        assert_eq!(ImageList::of(&["oci://r.io/c:1".to_owned()]).images, ["r.io/c:1"]);
     }
 
     #[test]

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use roadstead_proto::image::reference::{ImageReference, without_command};
 
-use super::has_ending;
 use super::mention::{Mention, Variables, assignment, expand};
 use super::yaml_tree::Node;
+use super::{chart, has_ending, text_file};
 
 pub(super) const OF_CHART: &str = "it belongs to a template; pass the output of `helm template` or `kustomize build`";
 
@@ -77,14 +77,14 @@ fn may_be_image(text: &str) -> bool {
 
 impl Search {
     fn skip(&mut self, text: &str, reason: &'static str) {
-        self.found.push(Mention::Skipped(text.to_owned(), reason));
+        self.found.extend((!text.is_empty()).then(|| Mention::Skipped(text.to_owned(), reason)));
     }
 
     fn image(&mut self, text: &str, variables: &Variables) {
         let image = expand(text, variables);
         self.templates.extend((image != text).then(|| text.to_owned()));
         // A variable of compose stands for an image that is needed, so that it fails later.
-        if self.format != Format::Compose && image.contains(['$', '{', '*', '?', '!', '|']) {
+        if self.format != Format::Compose && image.contains(['$', '{', '<', '*', '?', '!', '|']) {
             self.skip(&image, "it is a parameter or a pattern, not an image");
         } else if self.is_unknown && !image.is_empty() && !may_be_image(&image) {
             self.skip(without_command(&image), "it is not the name of a container image");
@@ -94,13 +94,14 @@ impl Search {
     }
 
     fn compose(&mut self, services: &Node, path: &Path) {
-        let of_file = std::fs::read_to_string(path.with_file_name(".env")).unwrap_or_default();
+        let of_file = text_file::open(&path.with_file_name(".env")).unwrap_or_default();
         let of_process =
             std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let variables = of_file.lines().filter_map(assignment).chain(of_process).collect();
+        let variables =
+            of_file.trim_start_matches('\u{feff}').lines().filter_map(assignment).chain(of_process).collect();
         for (name, service) in &services.entries {
             match service.get("image") {
-                _ if service.get("build").is_some() => {
+                _ if service.get("build").is_some_and(|build| !build.is_empty()) => {
                     self.skip(&format!("the service {name}"), "it is built; pass its Dockerfile")
                 }
                 Some(image) => self.image(&image.text, &variables),
@@ -108,6 +109,11 @@ impl Search {
                     self.skip(&format!("the service {name}"), "pass the file that it extends too");
                 }
                 None => {}
+            }
+            for (_, volume) in service.get("volumes").into_iter().flat_map(|volumes| &volumes.entries) {
+                if volume.text_of("type") == "image" {
+                    self.image(volume.text_of("source"), &variables);
+                }
             }
         }
     }
@@ -129,6 +135,15 @@ impl Search {
         let names = of_job.into_iter().flat_map(|own| &own.entries).map(|(name, _)| name.clone());
         self.set_by_jobs.extend(names.filter(|name| !name.is_empty()));
         let variables = with_own.as_ref().unwrap_or(variables);
+        let artifact = chart::artifact(node);
+        match &artifact {
+            Some(Ok(artifact)) => {
+                self.image(artifact, variables);
+                self.skip(&format!("the content of {artifact}"), "pass the output of `helm template` for its images");
+            }
+            Some(Err((text, reason))) => self.skip(text, reason),
+            None => {}
+        }
         for (key, value) in &node.entries {
             let text = value.text.as_str();
             match (self.format, parent, key.as_str()) {
@@ -141,8 +156,22 @@ impl Search {
                 | (Format::GitHub, _, "container")
                 | (Format::GitHub, "services", _) => self.image(text, variables),
                 (_, _, "uses") if let Some(image) = text.strip_prefix("docker://") => self.image(image, variables),
+                _ if artifact.is_some() => {}
+                _ if text.contains("oci://") => {
+                    let words = text.split(|char: char| char.is_whitespace() || "\"'=".contains(char));
+                    words
+                        .filter(|word| word.len() > "oci://".len() && word.starts_with("oci://"))
+                        .for_each(|url| self.skip(url, chart::NO_VERSION));
+                }
+                (_, "resources" | "bases" | "components", "") | (_, _, "repoURL")
+                    if text.contains("://") || text.starts_with("github.com/") =>
+                {
+                    self.skip(text, "its manifests are not downloaded; pass them too");
+                }
                 // Operators get the images that they start in this way.
-                (_, "args" | "command" | "env" | "data", _) | (_, _, "imageName") => {
+                _ if matches!(parent, "args" | "command" | "env" | "data" | "images")
+                    || key.to_lowercase().contains("image") =>
+                {
                     let last = text.rsplit('=').next().unwrap_or(text);
                     if last.contains('/')
                         && !last.contains(' ')

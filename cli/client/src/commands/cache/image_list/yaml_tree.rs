@@ -1,11 +1,19 @@
 //! YAML with its aliases and merge keys resolved. An alias shares the node of its anchor, so nested aliases cannot fill the memory.
+//!
+//! Compose, kubectl and Helm use go-yaml, a port of libyaml. Both accept much that the specification of YAML forbids.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
-use saphyr_parser::{Event, Parser, ScanError};
+use libyaml_safer::{EventData, Parser};
 
+/// Also through aliases, since a search of the tree is recursive.
 const DEPTH_MAX: usize = 200;
+/// Most entries that the merge keys of one file copy.
+const MERGED_MAX: usize = 1_000_000;
+/// go-yaml accepts these sequences, and libyaml does not. None is part of an image, so any valid text can replace it.
+const ONLY_IN_GO: [(&str, &str); 4] = [("\\'", "/'"), (":,", "_,"), (":]", "_]"), (":}", "_}")];
 
 #[derive(Default)]
 pub(super) struct Node {
@@ -13,6 +21,7 @@ pub(super) struct Node {
     pub(super) text: String,
     /// The entries of a mapping, or with empty keys the items of a sequence.
     pub(super) entries: Vec<(String, Rc<Node>)>,
+    depth: usize,
 }
 
 impl Node {
@@ -20,63 +29,133 @@ impl Node {
         self.entries.iter().find(|(name, _)| name == key).map(|(_, value)| &**value)
     }
 
-    fn mapping(keys_and_values: &[Rc<Self>]) -> Self {
-        let entries = keys_and_values.chunks_exact(2).map(|pair| (pair[0].text.clone(), Rc::clone(&pair[1])));
-        let (merged, entries): (Vec<_>, _) = entries.partition(|(key, _)| key == "<<");
-        let mut node = Self { entries, ..Self::default() };
-        for entry in merged.iter().flat_map(|(_, value)| &value.entries) {
-            let of_list = entry.0.is_empty().then_some(&entry.1.entries[..]);
-            for entry in of_list.unwrap_or(std::slice::from_ref(entry)) {
-                if node.get(&entry.0).is_none() {
-                    node.entries.push(entry.clone());
+    /// Empty if the key is missing.
+    pub(super) fn text_of(&self, key: &str) -> &str {
+        self.get(key).map_or("", |value| &value.text)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.text.is_empty() && self.entries.is_empty()
+    }
+
+    fn scalar(text: &str) -> Self {
+        Self { text: if matches!(text, "~" | "null") { "" } else { text.trim() }.to_owned(), ..Self::default() }
+    }
+
+    fn collection(entries: Vec<(String, Rc<Self>)>) -> Self {
+        let depth = entries.iter().map(|(_, value)| value.depth + 1).max().unwrap_or_default();
+        Self { text: String::new(), entries, depth }
+    }
+}
+
+/// Parses the documents of a file, each on its own, so that an error in one does not hide the later ones. Each comes with its text.
+pub(super) fn documents(text: &str) -> Vec<(String, Result<Rc<Node>, String>)> {
+    let mut reader = Reader::default();
+    let parse = |document: String| {
+        // The parser panics at a comma directly after a tag.
+        let root = catch_unwind(AssertUnwindSafe(|| reader.parse(&document)));
+        (document, root.unwrap_or_else(|_| Err("the parser has failed".to_owned())))
+    };
+    split(text).into_iter().map(parse).collect()
+}
+
+fn split(text: &str) -> Vec<String> {
+    // kubectl reads a sequence of JSON objects, as jq prints it.
+    let objects = serde_json::Deserializer::from_str(text).into_iter::<serde_json::Value>();
+    if let Ok(documents) = objects.map(|object| object.map(|object| object.to_string())).collect() {
+        return documents;
+    }
+    let text = ONLY_IN_GO.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    let (mut documents, mut document) = (Vec::new(), String::new());
+    for line in text.lines() {
+        let marker = line.split([' ', '\t']).next().unwrap_or_default();
+        if matches!(marker, "---" | "...") && !document.is_empty() {
+            documents.push(std::mem::take(&mut document));
+        }
+        // libyaml refuses a tab before a comment, and in an empty line.
+        let (indent, content) = line.split_at(line.len() - line.trim_start().len());
+        let is_blank = indent.contains('\t') && (content.is_empty() || content.starts_with('#'));
+        if !is_blank && !matches!(marker, "..." | "%YAML") {
+            document.push_str(line);
+        }
+        document.push('\n');
+    }
+    documents.push(document);
+    documents
+}
+
+/// An anchor is valid in the later documents of its file too, as in go-yaml.
+#[derive(Default)]
+struct Reader {
+    anchors: HashMap<String, Rc<Node>>,
+    merged: usize,
+}
+
+impl Reader {
+    /// A `!reset` of compose and a `!reference` of GitLab are empty. Other tags are ignored.
+    fn parse(&mut self, document: &str) -> Result<Rc<Node>, String> {
+        let mut parser = Parser::new();
+        parser.set_input(document.as_bytes());
+        // The anchor, the tag and the children of each collection that has not ended.
+        let mut open = Vec::new();
+        let mut root = Rc::default();
+        for event in parser {
+            let (anchor, tag, node) = match event.map_err(|error| error.to_string())?.data {
+                EventData::MappingStart { anchor, tag, .. } | EventData::SequenceStart { anchor, tag, .. } => {
+                    open.push((anchor, tag, Vec::new()));
+                    continue;
                 }
+                EventData::MappingEnd => {
+                    let (anchor, tag, children) = open.pop().unwrap_or_default();
+                    (anchor, tag, Rc::new(self.mapping(&children)?))
+                }
+                EventData::SequenceEnd => {
+                    let (anchor, tag, children) = open.pop().unwrap_or_default();
+                    let items = children.into_iter().map(|item| (String::new(), item));
+                    (anchor, tag, Rc::new(Node::collection(items.collect())))
+                }
+                EventData::Scalar { anchor, tag, value, .. } => (anchor, tag, Rc::new(Node::scalar(&value))),
+                EventData::Alias { anchor } => {
+                    let node = self.anchors.get(&anchor).ok_or_else(|| format!("it has no anchor `{anchor}`"))?;
+                    (None, None, Rc::clone(node))
+                }
+                _ => continue,
+            };
+            if open.len() + node.depth > DEPTH_MAX {
+                return Err("it is nested too deeply".to_owned());
+            }
+            let node = if matches!(tag.as_deref(), Some("!reset" | "!reference")) { Rc::default() } else { node };
+            self.anchors.extend(anchor.map(|anchor| (anchor, Rc::clone(&node))));
+            match open.last_mut() {
+                Some((.., children)) => children.push(node),
+                None => root = node,
             }
         }
-        node
+        Ok(root)
     }
-}
 
-/// Splits a stream of YAML documents, so that an error in one does not hide the later ones.
-pub(super) fn documents(text: &str) -> Vec<&str> {
-    let is_marker = |at: &usize| text[at + "\n---".len()..].chars().next().is_none_or(char::is_whitespace);
-    let mut bounds = vec![0];
-    bounds.extend(text.match_indices("\n---").map(|(at, _)| at).filter(is_marker).map(|at| at + 1));
-    bounds.push(text.len());
-    bounds.windows(2).map(|bounds| &text[bounds[0]..bounds[1]]).collect()
-}
-
-/// Parses one document. Tags, such as `!reset` of compose, are ignored; a `!reference` of GitLab is empty.
-pub(super) fn parse(document: &str) -> Result<Rc<Node>, ScanError> {
-    let mut anchors: HashMap<usize, Rc<Node>> = HashMap::new();
-    // The anchor, whether it is a reference, and the children of each collection that has not ended.
-    let mut open: Vec<(usize, bool, Vec<Rc<Node>>)> = Vec::new();
-    let mut root = Rc::default();
-    for event in Parser::new_from_str(document) {
-        let (event, span) = event?;
-        let (anchor, node) = match event {
-            _ if open.len() > DEPTH_MAX => return Err(ScanError::new_str(span.start, "it is nested too deeply")),
-            Event::MappingStart(anchor, tag) | Event::SequenceStart(anchor, tag) => {
-                open.push((anchor, tag.is_some_and(|tag| tag.suffix == "reference"), Vec::new()));
-                continue;
-            }
-            Event::MappingEnd | Event::SequenceEnd => {
-                let (anchor, is_reference, children) = open.pop().unwrap_or_default();
-                let items = children.iter().filter(|_| !is_reference).map(|item| (String::new(), Rc::clone(item)));
-                let sequence = || Node { entries: items.collect(), ..Node::default() };
-                (anchor, Rc::new(if event == Event::MappingEnd { Node::mapping(&children) } else { sequence() }))
-            }
-            Event::Scalar(text, _, anchor, _) => {
-                let text = if matches!(&*text, "~" | "null") { "" } else { text.trim() };
-                (anchor, Rc::new(Node { text: text.to_owned(), ..Node::default() }))
-            }
-            Event::Alias(anchor) => (anchor, anchors.get(&anchor).cloned().unwrap_or_default()),
-            _ => continue,
-        };
-        anchors.insert(anchor, Rc::clone(&node));
-        match open.last_mut() {
-            Some((.., children)) => children.push(node),
-            None => root = node,
+    /// Of two entries with one key, the last one counts. Of merged ones, the first one counts.
+    fn mapping(&mut self, keys_and_values: &[Rc<Node>]) -> Result<Node, String> {
+        // A placeholder such as `{{ .Values.image }}` is a mapping whose key is a mapping.
+        if let [key, value] = keys_and_values
+            && let [(placeholder, _)] = &key.entries[..]
+            && value.is_empty()
+        {
+            return Ok(Node::scalar(&format!("{{{{ {placeholder} }}}}")));
         }
+        let pairs = keys_and_values.chunks_exact(2).map(|pair| (&pair[0].text, &pair[1]));
+        let (merged, own): (Vec<_>, Vec<_>) = pairs.partition(|(key, _)| *key == "<<");
+        let mut keys = HashSet::new();
+        let mut entries: Vec<_> = own.into_iter().rev().filter(|(key, _)| keys.insert(*key)).collect();
+        entries.reverse();
+        for entry in merged.iter().flat_map(|(_, value)| &value.entries) {
+            let copied = if entry.0.is_empty() { &entry.1.entries[..] } else { std::slice::from_ref(entry) };
+            self.merged += copied.len().max(1);
+            if self.merged > MERGED_MAX {
+                return Err("its merge keys copy too many entries".to_owned());
+            }
+            entries.extend(copied.iter().map(|(key, value)| (key, value)).filter(|(key, _)| keys.insert(*key)));
+        }
+        Ok(Node::collection(entries.into_iter().map(|(key, value)| (key.clone(), Rc::clone(value))).collect()))
     }
-    Ok(root)
 }
