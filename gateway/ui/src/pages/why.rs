@@ -214,6 +214,9 @@ fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
         Cause::ClientDiskFull => ("the client’s disk is full", None),
         Cause::ClientConnection => ("the client does not reach or trust the server that it names", None),
         Cause::ClientPlainHttp => ("the client refuses plain HTTP", None),
+        Cause::ClientPlatform => ("the image lacks the client’s platform", None),
+        Cause::ClientUnpack => ("the client cannot unpack the image", None),
+        Cause::ClientSettings => ("the client’s own setup stops it", None),
     };
     (reason.replace("UPSTREAM", upstream), advice)
 }

@@ -161,6 +161,12 @@ names! {
         ClientConnection = "client_connection",
         /// The client expects HTTPS, and the server speaks plain HTTP.
         ClientPlainHttp = "client_plain_http",
+        /// The image has no variant for the platform of the client.
+        ClientPlatform = "client_platform",
+        /// The client has got the image, and cannot unpack it.
+        ClientUnpack = "client_unpack",
+        /// The command, the settings or the daemon of the client stop the pull.
+        ClientSettings = "client_settings",
     }
 }
 
@@ -230,6 +236,15 @@ impl Cause {
             Self::ClientDiskFull => "Free space on the machine that pulls, for example with `docker system prune`.",
             Self::ClientPlainHttp => {
                 "Give podman, buildah or skopeo `--tls-verify=false`, or add the server to docker's `insecure-registries`. `roadstead client-config` prints the settings. A server with a certificate needs neither."
+            }
+            Self::ClientPlatform => {
+                "Roadstead serves the platforms that the publisher has built. Pull a tag that has this platform, or select another one with `--platform`."
+            }
+            Self::ClientUnpack => {
+                "The client's message has the reason. Check its storage driver and version, and for a rootless client the ranges in `/etc/subuid`."
+            }
+            Self::ClientSettings => {
+                "The client's message has the reason. Check the image's name, the client's daemon, its credential helper and its policies."
             }
             Self::ClientConnection => {
                 "Run `roadstead doctor` on the machine that pulls: it checks the address and the certificate."

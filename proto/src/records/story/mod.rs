@@ -1,7 +1,10 @@
 //! The story of a request that failed, was slow or met a fault: its steps and its cause.
 
+mod client_log;
+mod names_in_line;
 pub mod search;
 pub mod search_terms;
+mod symptom;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -44,11 +47,14 @@ pub enum Cause {
     ClientDiskFull,
     ClientConnection,
     ClientPlainHttp,
+    ClientPlatform,
+    ClientUnpack,
+    ClientSettings,
 }
 
 impl Cause {
     /// Each cause with its name in keys, messages and metrics.
-    pub const NAMES: [(Self, &'static str); 18] = [
+    pub const NAMES: [(Self, &'static str); 21] = [
         (Self::UpstreamUnavailable, "upstream_unavailable"),
         (Self::UpstreamTimeout, "upstream_timeout"),
         (Self::UpstreamCredentials, "upstream_credentials"),
@@ -67,6 +73,9 @@ impl Cause {
         (Self::ClientDiskFull, "client_disk_full"),
         (Self::ClientConnection, "client_connection"),
         (Self::ClientPlainHttp, "client_plain_http"),
+        (Self::ClientPlatform, "client_platform"),
+        (Self::ClientUnpack, "client_unpack"),
+        (Self::ClientSettings, "client_settings"),
     ];
 
     pub fn name(self) -> &'static str {

@@ -134,6 +134,11 @@ fn a_story_that_fits_may_be_of_another_pull() {
         ("502 Bad Gateway", &of_tag, true, false),
         ("alpine", &of_tag, true, true),
         ("STEP 1/2: FROM alpine:3\nSTEP 2/2: RUN make\n1 test failed", &of_tag, true, false),
+        ("3: Pulling from alpine\nStatus: Downloaded newer image for alpine:3", &of_tag, false, false),
+        ("image alpine@#: 502 Bad Gateway", &of_tag, false, false),
+        ("image alpine@#: 502 Bad Gateway", &of_layer, true, true),
+        (&format!("image alpine@sha256:{:064}: 502 Bad Gateway", 0), &of_layer, false, false),
+        ("image \"alpine\": reference \"docker.io/library/alpine:latest\": 502 Bad Gateway", &of_tag, false, false),
         ("image library/alpine:3: 502 Bad Gateway (request 1f)", &of_tag, true, true),
         ("image library/alpine:3: 502 Bad Gateway (request lost)", &of_tag, true, false),
         ("reading blob #: 502 Bad Gateway", &of_layer, true, true),
@@ -186,9 +191,128 @@ fn the_log_of_a_build_names_the_base_image_that_failed() {
             ],
             "(image b:2) manifest unknown",
         ),
-        (&["SELECT name FROM users", "ERROR: failed to solve: process did not complete successfully"], ""),
+        (
+            &["SELECT name FROM users", "ERROR: failed to solve: process did not complete successfully"],
+            "(no failed pull)",
+        ),
     ] {
         assert_eq!(terms_of(lines).to_string().trim(), expected, "{lines:?}");
+    }
+}
+
+/// Compares all rows, so that one run shows every difference.
+#[track_caller]
+fn assert_terms<'a>(rows: impl IntoIterator<Item = (String, &'a str)>) {
+    let found = rows.into_iter().map(|(text, expected)| (terms_of(&[&text]).to_string(), expected, text));
+    let wrong: Vec<_> = found.filter(|(terms, expected, _)| terms.trim() != expanded(expected)).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn an_image_is_found_in_any_form() {
+    let rows = [
+        (r#"Failed to pull image "nginx": "#, "nginx"),
+        (r#"msg="PullImage \"nginx\" failed" error="#, "nginx"),
+        (r#"{"image":"nginx","error":""#, "nginx"),
+        ("Unable to find image 'nginx' locally\ndocker: Error response from daemon: ", "nginx"),
+        ("Pulling docker image nginx ...\nERROR: Job failed: Error response from daemon: ", "nginx"),
+        ("/usr/bin/docker pull nginx\nError response from daemon: ", "nginx"),
+        ("+ docker pull -q --platform linux/arm64 nginx\nError response from daemon: ", "nginx"),
+        ("Trying to pull quay.io/nginx...\nError: copying system image from manifest list: ", "nginx"),
+        ("Pulling web (nginx:1)...\nERROR: received unexpected HTTP status: ", "nginx:1"),
+        ("Retrieving image nginx from registry c\nerror building image: ", "nginx"),
+        ("Error response from daemon: manifest for nginx not found: ", "nginx"),
+        ("Error: nginx:1: ", "nginx:1"),
+        ("ERROR: failed to solve: nginx: ", "nginx"),
+        (" nginx Pulling\nError response from daemon: ", "nginx"),
+        ("Error: 'team/app': ", "team/app"),
+        ("failed image=team/app:1 error=", "team/app:1"),
+        ("Error: could not download oci://c:8080/team/chart: ", "team/chart"),
+        ("GET /v2/team/app/manifests/1: ", "team/app:1"),
+        ("GET https://c/v2/team/app/tags/list: ", "team/app"),
+        ("GET https://c/v2/team/app/manifests/#\nError response from daemon: ", "team/app@#"),
+        ("#: Pulling from team/app\nreceived unexpected HTTP status: ", "team/app@#"),
+        ("500 Server Error for http+docker://localhost/v1.41/images/create?tag=1&fromImage=nginx: ", "nginx:1"),
+        ("1: Pulling from a\nerror pulling image configuration: download failed: ", "a:1"),
+    ];
+    let expected = rows.map(|(_, image)| format!("(image {image}) 502 bad gateway"));
+    let texts = rows.iter().map(|(text, _)| format!("{text}502 Bad Gateway"));
+    assert_terms(texts.zip(expected.iter().map(String::as_str)));
+}
+
+#[test]
+fn an_error_that_the_client_survived_is_no_cause() {
+    let signature = DIGEST.replace(':', "-");
+    let survived = [
+        "3 importing cache manifest from c.example/t/a:cache\n3 ERROR: c.example/t/a:cache: not found",
+        "3 ERROR: failed to configure registry cache importer: c.example/t/a:cache: not found",
+        "INFO[0001] Checking for cached layer c.example/t/a:9f...\nINFO[0001] No cached layer found: MANIFEST_UNKNOWN",
+        "$ docker pull $IMAGE || true\nError response from daemon: manifest for t/a:1 not found: manifest unknown",
+        "manifest for t/a:1 not found: manifest unknown (request 2e)\n$ docker build --cache-from t/a:1 .",
+        "level=info msg=\"trying next host\" error=\"GET https://c/v2/t/a/manifests/1: 502 Bad Gateway\"\ndone",
+        "WARN[0001] Failed, retrying in 1s ... (1/3). Error: docker://t/a:1: 502 Bad Gateway\ndone",
+        &format!("GET https://c/v2/t/a/manifests/{signature}.sig: MANIFEST_UNKNOWN (request 2e)"),
+        "GET https://c/v2/t/a/referrers/#: 404 Not Found",
+    ];
+    let failure = "(image ~/a:1) 502 bad gateway";
+    assert_terms(survived.iter().flat_map(|log| {
+        [
+            ((*log).to_owned(), "(no failed pull)"),
+            (format!("{log}\n{FAILED}").replace("t/a", "t/b"), failure),
+            (format!("{FAILED}\n{log}").replace("t/a", "t/b"), failure),
+        ]
+    }));
+}
+
+#[test]
+fn a_later_success_cancels_an_error() {
+    let successes = [
+        "1: Pulling from ~/a\nStatus: Downloaded newer image for c/~/a:1",
+        "Normal Pulled 1s kubelet Successfully pulled image \"c/~/a:1\" in 1s",
+        "Using docker image # for c/~/a:1 with digest c/~/a@# ...",
+        "Trying to pull c/~/a:1...\nWriting manifest to image destination",
+    ];
+    let errors = [FAILED, "Error response from daemon: 502 Bad Gateway (request 2e)"];
+    let logs = successes.iter().flat_map(|success| errors.map(|error| format!("{error}\n{success}")));
+    assert_terms(logs.map(|log| (log, "(image ~/a:1) (no failed pull)")));
+    let others = [
+        ("Trying to pull quay.io/t/a:1...\nWriting manifest to image destination", "(image t/a:1) (no failed pull)"),
+        ("Status: Downloaded newer image for b:1", "(image ~/a:1) 502 bad gateway"),
+        ("ERROR: failed to solve: failed to compute cache key: \"/a\": not found", "(no failed pull)"),
+        ("The command '/bin/sh -c make' returned a non-zero code: 2", "(no failed pull)"),
+    ];
+    let script = |later| format!("Executing \"step_script\" stage\n$ ./pull\n{FAILED}\n{later}$ make");
+    assert_terms([
+        (script(""), "(no failed pull)"),
+        (script("Running after_script\n"), "(image ~/a:1) 502 bad gateway"),
+    ]);
+    assert_terms(others.map(|(later, expected)| (format!("{FAILED}\n{later}"), expected)));
+}
+
+#[test]
+fn failures_of_the_client_itself_have_their_cause() {
+    for (text, cause) in [
+        ("1: Pulling from a\nno matching manifest for linux/arm64/v8 in the manifest list entries", "client_platform"),
+        (
+            "Warning Failed Failed to pull image \"a:1\": no match for platform in manifest: not found\n-",
+            "client_platform",
+        ),
+        ("docker://a:1: no image found in image index for architecture arm64, variant \"v8\"", "client_platform"),
+        ("1: Pulling from a\nfailed to register layer: ApplyLayer exit status 1: unexpected EOF", "client_unpack"),
+        ("Trying to pull a:1...\nError: Source image rejected: A signature was required", "client_settings"),
+        ("error getting credentials - err: exec: \"docker-credential-x\": not found", "client_settings"),
+    ] {
+        assert_eq!(SearchTerms::of(text).cause_at_client().map(Cause::name), Some(cause), "{text}");
+    }
+}
+
+#[test]
+fn a_missing_signature_is_no_failure_of_its_image() {
+    let tag = format!("{}.sig", DIGEST.replace(':', "-"));
+    let story =
+        Story { status: 404, reference: tag.parse().ok().map(Reference::Tag), ..Story::sample("1f", Timestamp(0)) };
+    for (text, fits) in [("alpine", false), ("manifest unknown", false), (&format!("alpine:{tag}"), true), ("", true)] {
+        assert_eq!(SearchTerms::of(text).fit(&story), fits, "{text}");
     }
 }
 

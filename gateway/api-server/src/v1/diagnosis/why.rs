@@ -33,6 +33,10 @@ const MIRROR_FAILURE_AGE: Duration = Duration::from_secs(3600);
 const WENT_ON: &str = " The client printed another error: after a mirror fails, it goes on to the next registry and reports only that one.";
 const NAME_THE_IMAGE: &str =
     " The error is from Docker Hub and names no image: search for the image's name to be sure.";
+const NO_STORY: &str = "The pull may have succeeded, missed Roadstead, or used a registry of another group. Stories are kept for at \
+                        most 7 days. A maintainer sees those of the whole group, and an admin all.";
+const SURVIVED: &str = "A client goes on without a build cache or a signature, and after a retry or a fallback that works. To see the \
+                        failed requests for an image, search for its name.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::WHY, why).or_anonymous(why_without_token)]
@@ -74,7 +78,9 @@ async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
     let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
-    if !query.terms.is_specific() && query.terms.cause_at_client().is_none() && !query.terms.is_unauthorized() {
+    let terms = &query.terms;
+    let needs_no_story = terms.cause_at_client().is_some() || terms.is_unauthorized() || terms.shows_no_failure();
+    if !terms.is_specific() && !needs_no_story {
         return Err(ApiError::Unauthorized);
     }
     Reply::json(&find_cause(query, None, |query| search_anonymous(&call, query)).await)
@@ -128,19 +134,15 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
     let is_named = stories.first().is_some_and(|story| terms.names(story));
     let at_client = terms.cause_at_client().filter(|_| !is_named);
     let (cause, summary) = match (at_client, stories.first()) {
-        (Some(cause @ Cause::ClientDiskFull), _) => (Some(cause), "The disk of the machine that pulls is full."),
-        (Some(cause @ Cause::ClientPlainHttp), _) => {
-            (Some(cause), "The client expects HTTPS, but the server speaks plain HTTP.")
-        }
-        (Some(cause), _) => (Some(cause), "The client does not reach the server that it names, or does not trust it."),
+        (Some(cause), _) => (Some(cause), summary_at_client(cause)),
         (None, Some(story)) => (Some(story.cause), &*story.summary),
         (None, None) if terms.is_unauthorized() => (Some(Cause::SignIn), "The client has sent no valid token."),
+        (None, None) if terms.shows_no_failure() => (None, "The text shows no known error that stopped a pull."),
         (None, None) => (None, "No failed or slow request that the caller may see fits this."),
     };
     let summary = summary.to_owned();
     let cause = cause.map(api::Cause::from);
-    let without_cause = "The pull may have succeeded, missed Roadstead, or used a registry of another group. Stories are kept for at \
-                         most 7 days. A maintainer sees those of the whole group, and an admin all.";
+    let without_cause = if terms.shows_no_failure() { SURVIVED } else { NO_STORY };
     stories.retain(|_| at_client.is_none());
     let is_certain = stories.first().map_or(at_client.is_some() || terms.is_specific(), |story| terms.identify(story));
     let count = |(cause, count): (Cause, story::search::CauseCount)| CauseCount {
@@ -158,6 +160,19 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
         is_complete,
         stories: stories.into_iter().map(|story| shown(story, caller)).collect(),
         last_hour: causes.into_iter().map(count).collect(),
+    }
+}
+
+fn summary_at_client(cause: Cause) -> &'static str {
+    match cause {
+        Cause::ClientDiskFull => "The disk of the machine that pulls is full.",
+        Cause::ClientPlainHttp => "The client expects HTTPS, but the server speaks plain HTTP.",
+        Cause::ClientPlatform => {
+            "The image has no variant for the client's platform: its processor and operating system."
+        }
+        Cause::ClientUnpack => "The client has downloaded the image, but cannot unpack it.",
+        Cause::ClientSettings => "The client's own setup stops the pull.",
+        _ => "The client does not reach the server that it names, or does not trust it.",
     }
 }
 

@@ -116,6 +116,15 @@ async fn an_error_of_docker_hub_without_an_image_leads_to_the_last_anonymous_fai
 }
 
 #[tokio::test]
+async fn a_failure_at_the_mirror_is_no_cause_if_the_next_registry_has_served_the_image() {
+    let office = ManagementWorld::open().await;
+    office.reader().story(id(&office.world.get(&manifest("library/a", "1")).await)).await;
+    let why = office.admin().why("1: Pulling from library/a\nStatus: Downloaded newer image for a:1").await;
+    assert_eq!((&why["cause"], &why["stories"]), (&Value::Null, &json!([])));
+    assert_eq!(why["summary"], "The text shows no known error that stopped a pull.");
+}
+
+#[tokio::test]
 async fn a_mistyped_prefix_is_pointed_out() {
     let office = ManagementWorld::open().await;
     for (repository, is_suspected) in [("cii/library/a", true), ("team/project/a", false)] {

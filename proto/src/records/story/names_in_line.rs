@@ -1,0 +1,194 @@
+//! Finds the images, digests and request ids in a line that a client printed.
+//!
+//! A missed image leads to the story of another pull, and a false one only to no story. So the lines about pulls are also searched
+//! for words that merely look like images. Other lines are not, because `a/b:c` may be a user with a password.
+
+use super::symptom::{has_any, symptoms_in};
+use crate::configuration::prefix::BY_NUMBER;
+use crate::image::digest::Digest;
+use crate::image::reference::{ImageReference, takes_value};
+
+/// Longest request id that a gateway accepts from a client.
+pub const REQUEST_ID_MAX: usize = 64;
+
+/// In lower case: the words that an image follows.
+const BEFORE_IMAGE: [&str; 7] = ["image", "pull", "pulled", "pulling", "pullimage", "reference", "repository"];
+/// Words of messages that stand where a name of one word could stand.
+const PROSE: [&str; 21] = [
+    "blob",
+    "complete",
+    "config",
+    "configuration",
+    "denied",
+    "destination",
+    "error",
+    "failed",
+    "forbidden",
+    "http",
+    "is",
+    "layer",
+    "limit",
+    "manifest",
+    "rejected",
+    "tls",
+    "toomanyrequests",
+    "unauthorized",
+    "unknown",
+    "was",
+    "x509",
+];
+/// Paths, platforms, media types and errors of Go look like repositories.
+const NO_REPOSITORIES: [&str; 6] = [".", "application/", "i/o", "linux/", "net/http", "windows/"];
+
+#[derive(Clone, Copy, Default)]
+struct Word<'a> {
+    text: &'a str,
+    is_quoted: bool,
+    has_punctuation: bool,
+}
+
+/// Whether a text can be a request id.
+pub fn is_request_id(text: &[u8]) -> bool {
+    (1..=REQUEST_ID_MAX).contains(&text.len())
+        && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
+}
+
+/// The words between `opening` and `)`.
+pub(super) fn marked<'a>(text: &'a str, opening: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split(opening).skip(1).filter_map(|rest| Some(rest.split_once(')')?.0))
+}
+
+pub(super) fn request_ids_in(text: &str) -> impl Iterator<Item = &str> {
+    marked(text, "(request ").filter(|id| is_request_id(id.as_bytes()))
+}
+
+/// The digests in a line that shows a failure. Other lines list all layers of an image.
+pub(super) fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
+    let words = line.split(|char: char| !char.is_ascii_alphanumeric() && char != ':');
+    let digests = words.map(|word| word.trim_end_matches(':')).filter(|word| word.parse::<Digest>().is_ok());
+    let has_failed = !symptoms_in(line).is_empty();
+    digests.filter(move |_| has_failed)
+}
+
+/// The images that a line names for certain, or else those that it may name.
+pub(super) fn images_in(line: &str) -> Vec<ImageReference> {
+    let certain = certain_images_in(line);
+    if !certain.is_empty() || (!has_any(&line.to_lowercase(), &["pull", "image"]) && symptoms_in(line).is_empty()) {
+        return certain;
+    }
+    words_of(line).windows(5).filter_map(possible_image).collect()
+}
+
+pub(super) fn certain_images_in(line: &str) -> Vec<ImageReference> {
+    if let Some((before, after)) = line.split_once(": Pulling from ") {
+        let name = after.split(is_separator).next().unwrap_or_default();
+        let reference = before.rsplit([' ', '@']).next().unwrap_or_default();
+        return parse(&joined(name, reference)).or_else(|| parse(name)).into_iter().collect();
+    }
+    words_of(line).windows(3).filter_map(certain_image).collect()
+}
+
+fn is_separator(char: char) -> bool {
+    char.is_whitespace() || char.is_control() || "\"'`(),;[]<>\\".contains(char)
+}
+
+/// The words of a line between two empty ones at each end. Options are left out with their values, which may be passwords.
+fn words_of(line: &str) -> Vec<Word<'_>> {
+    let mut words = vec![Word::default(); 2];
+    let mut is_value = false;
+    for piece in line.split_inclusive(is_separator) {
+        let text = piece.trim_end_matches(is_separator).trim_end_matches([':', '.']);
+        let is_quoted = piece.ends_with(['"', '\'', '`', '\\']);
+        let word = Word { text, is_quoted, has_punctuation: piece.trim_end() != text };
+        match text.split_once('=').unwrap_or((text, "")) {
+            _ if text.is_empty() || std::mem::take(&mut is_value) => {}
+            ("image" | "ref" | "--image" | "--cache-from", value) => {
+                words.push(Word { text: "image", is_quoted: false, ..word });
+                words.extend((!value.is_empty()).then_some(Word { text: value, ..word }));
+            }
+            _ if text.starts_with('-') && text.contains(char::is_alphabetic) => is_value = takes_value(text),
+            _ => words.push(word),
+        }
+    }
+    words.extend([Word::default(); 2]);
+    words
+}
+
+fn parse(name: &str) -> Option<ImageReference> {
+    let is_other = name.parse::<Digest>().is_ok() || NO_REPOSITORIES.iter().any(|start| name.starts_with(start));
+    name.parse().ok().filter(|_| !is_other)
+}
+
+fn joined(name: &str, reference: &str) -> String {
+    format!("{name}{}{reference}", if reference.contains(':') { '@' } else { ':' })
+}
+
+fn is_before_image(word: &str) -> bool {
+    BEFORE_IMAGE.iter().any(|one| one.eq_ignore_ascii_case(word))
+}
+
+/// The last of three words, if its form or the words before it show that it is an image.
+fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
+    let [first, second, Word { text, is_quoted, .. }] = *words else { return None };
+    match (first.text, second.text) {
+        _ if let Some(name) = text.strip_prefix("docker://").or(text.strip_prefix("oci://")) => parse(name),
+        _ if has_any(text, &["://", "/v2/"])
+            && let Some(name) = image_in_url(text) =>
+        {
+            parse(&name)
+        }
+        _ if text.contains("://") => None,
+        // A step of a build, such as `Step 1/4 : FROM alpine`.
+        (step, "FROM") if step.contains('/') => parse(text),
+        // `invalid from flag value` is `COPY --from=IMAGE` in Docker's legacy builder.
+        ("flag", "value") | ("denied", "for") => parse(text),
+        (_, before) if is_before_image(before) && (is_quoted || text.contains([':', '/'])) => parse(text),
+        (_, "manifest") | ("image" | "manifest" | "metadata", "for") | ("to", "solve") if text.contains([':', '/']) => {
+            parse(text)
+        }
+        _ => parse(text).filter(|image| {
+            let has_all_parts = image.namespace.is_some() && image.reference.is_some();
+            text.contains(BY_NUMBER) || (has_all_parts && !image.repository.has_one_segment())
+        }),
+    }
+}
+
+/// The middle one of five words, if it may be an image.
+fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
+    let [first, second, word, next, last] = *words else { return None };
+    let image = parse(word.text)?;
+    let is_possible = match word.text.split_once(':') {
+        _ if image.namespace.is_some() => true,
+        _ if !word.text.starts_with(char::is_alphabetic) => false,
+        _ if word.text.contains('/') => image.reference.is_some() || word.has_punctuation,
+        // Neither a file with a line number nor a host with a port.
+        Some((name, tag)) => !name.contains('.') && !tag.parse::<u16>().is_ok_and(|port| port == 80 || port >= 443),
+        None => {
+            let is_announced = is_before_image(second.text) || (first.text, second.text) == ("manifest", "for");
+            let ends_phrase = word.has_punctuation || matches!((next.text, last.text), ("from", _) | ("not", "found"));
+            let is_object = is_announced && (next.text.is_empty() || (ends_phrase && !second.has_punctuation));
+            // As in `Error: nginx: not found`, and in `nginx Pulling` of Compose.
+            let is_subject = (word.has_punctuation && matches!(second.text, "Error" | "daemon" | "solve" | "in"))
+                || (next.text, last.text) == ("Pulling", "");
+            (is_object || is_subject) && !is_before_image(word.text) && !PROSE.contains(&word.text)
+        }
+    };
+    is_possible.then_some(image)
+}
+
+/// The image in the URL of a request to a registry, to its token service, or to the Docker daemon.
+fn image_in_url(url: &str) -> Option<String> {
+    let (path, query) = url.split_once('?').unwrap_or((url, ""));
+    let value = |key| url::form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == key).map(|pair| pair.1);
+    if let Some(scope) = value("scope") {
+        return Some(scope.strip_prefix("repository:")?.rsplit_once(':')?.0.to_owned());
+    }
+    if let Some(name) = value("fromImage") {
+        return Some(value("tag").map_or_else(|| name.to_string(), |tag| joined(&name, &tag)));
+    }
+    let (_, path) = path.split_once("/v2/")?;
+    match path.rsplit_once("/manifests/") {
+        Some((name, reference)) => Some(joined(name, reference)),
+        None => ["/blobs/", "/referrers/", "/tags/"].iter().find_map(|part| Some(path.rsplit_once(part)?.0.to_owned())),
+    }
+}
