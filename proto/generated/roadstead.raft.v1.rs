@@ -24,9 +24,9 @@ pub struct AppendRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
     /// what the clock of the called member shows
-    #[prost(uint64, tag = "5")]
+    #[prost(uint64, tag = "4")]
     pub time: u64,
-    #[prost(oneof = "append_response::Answer", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "append_response::Answer", tags = "1, 2, 3")]
     pub answer: ::core::option::Option<append_response::Answer>,
 }
 /// Nested message and enum types in `AppendResponse`.
@@ -36,25 +36,23 @@ pub mod append_response {
         #[prost(message, tag = "1")]
         Accepted(super::Accepted),
         #[prost(message, tag = "2")]
-        Partial(super::Partial),
-        #[prost(message, tag = "3")]
         Conflict(super::Conflict),
-        #[prost(message, tag = "4")]
+        #[prost(message, tag = "3")]
         HigherVote(super::Vote),
     }
 }
-/// All entries were accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Accepted {}
 /// The entries up to this one were accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Partial {
+pub struct Accepted {
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<LogId>,
 }
-/// The called member does not have the previous entry.
+/// The called member does not have the previous entry. The leader finds the last common one by a binary search.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Conflict {}
+pub struct Conflict {
+    #[prost(message, optional, tag = "1")]
+    pub previous: ::core::option::Option<LogId>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteRequest {
     #[prost(message, optional, tag = "1")]
@@ -63,9 +61,9 @@ pub struct VoteRequest {
     pub vote: ::core::option::Option<Vote>,
     #[prost(message, optional, tag = "3")]
     pub last_log: ::core::option::Option<LogId>,
-    /// The leader started this election itself, so that its lease does not prevent it.
-    #[prost(bool, tag = "4")]
-    pub transfer: bool,
+    /// The vote of the leader that started this election itself. The lease of that leader does not prevent it.
+    #[prost(message, optional, tag = "4")]
+    pub transfer_from: ::core::option::Option<Vote>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteResponse {

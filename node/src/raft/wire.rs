@@ -5,7 +5,7 @@ use std::io;
 
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use roadstead_rpc::pb::raft::v1 as pb;
@@ -45,26 +45,27 @@ pub(crate) fn append_request_from(message: pb::AppendRequest) -> io::Result<Appe
     })
 }
 
-pub(crate) fn append_response(answer: AppendEntriesResponse<Types>) -> pb::AppendResponse {
+pub(crate) fn append_response(answer: AppendResult<Types>) -> pb::AppendResponse {
     use pb::append_response::Answer;
     let answer = match answer {
-        AppendEntriesResponse::Success => Answer::Accepted(pb::Accepted {}),
-        AppendEntriesResponse::PartialSuccess(last) => {
-            Answer::Partial(pb::Partial { last: last.map(|id| id.to_message()) })
+        Ok(last) => Answer::Accepted(pb::Accepted { last: last.map(|id| id.to_message()) }),
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
+            Answer::Conflict(pb::Conflict { previous: Some(log_id.to_message()) })
         }
-        AppendEntriesResponse::Conflict => Answer::Conflict(pb::Conflict {}),
-        AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(vote.to_message()),
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote.to_message()),
     };
     pb::AppendResponse { time: 0, answer: Some(answer) }
 }
 
-pub(super) fn append_response_from(message: pb::AppendResponse) -> io::Result<AppendEntriesResponse<Types>> {
+pub(super) fn append_response_from(message: pb::AppendResponse) -> io::Result<AppendResult<Types>> {
     use pb::append_response::Answer;
     Ok(match message.answer.ok_or_else(|| missing("the result of an append"))? {
-        Answer::Accepted(pb::Accepted {}) => AppendEntriesResponse::Success,
-        Answer::Partial(partial) => AppendEntriesResponse::PartialSuccess(log_id(partial.last)?),
-        Answer::Conflict(pb::Conflict {}) => AppendEntriesResponse::Conflict,
-        Answer::HigherVote(vote) => AppendEntriesResponse::HigherVote(Vote::from_message(vote)?),
+        Answer::Accepted(accepted) => Ok(log_id(accepted.last)?),
+        Answer::Conflict(conflict) => {
+            let log_id = log_id(conflict.previous)?.ok_or_else(|| missing("the entry of a conflict"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
+        Answer::HigherVote(vote) => Err(AppendError::HigherVote(Vote::from_message(vote)?)),
     })
 }
 
@@ -73,14 +74,16 @@ pub(super) fn vote_request(envelope: pb::Envelope, rpc: &VoteRequest<Types>) -> 
         envelope: Some(envelope),
         vote: Some(rpc.vote.to_message()),
         last_log: rpc.last_log_id.map(|id| id.to_message()),
-        transfer: rpc.leadership_transfer,
+        transfer_from: rpc.leadership_transfer_from.map(|vote| vote.to_message()),
     }
 }
 
 pub(crate) fn vote_request_from(message: pb::VoteRequest) -> io::Result<VoteRequest<Types>> {
-    let mut request = VoteRequest::new(vote(message.vote)?, log_id(message.last_log)?);
-    request.leadership_transfer = message.transfer;
-    Ok(request)
+    Ok(VoteRequest {
+        vote: vote(message.vote)?,
+        last_log_id: log_id(message.last_log)?,
+        leadership_transfer_from: message.transfer_from.map(Vote::from_message).transpose()?,
+    })
 }
 
 pub(crate) fn vote_response(answer: &VoteResponse<Types>) -> pb::VoteResponse {

@@ -20,7 +20,7 @@ fn envelope(cluster: &str, to: u64) -> pb::Envelope {
 
 fn vote(envelope: pb::Envelope) -> pb::VoteRequest {
     let vote = pb::Vote { term: 1_000_000, node: 9, committed: false };
-    pb::VoteRequest { envelope: Some(envelope), vote: Some(vote), last_log: None, transfer: true }
+    pb::VoteRequest { envelope: Some(envelope), vote: Some(vote), last_log: None, transfer_from: None }
 }
 
 #[tokio::test(start_paused = true)]
