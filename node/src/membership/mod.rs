@@ -193,13 +193,23 @@ impl MembershipChanges {
     /// free node. Returns the log index of the membership.
     async fn confirm_absence(&self, node: u64) -> Result<u64, MembershipError> {
         self.leadership.confirm().await?;
+        self.wait_committed(0).await?;
         let metrics = self.leadership.leading()?;
-        let effective = &metrics.membership_config;
-        let committed = &metrics.committed_membership_config;
-        if effective.log_id() != committed.log_id() || effective.membership().get_node(&node).is_some() {
+        if metrics.membership_config.membership().get_node(&node).is_some() {
             return Err(MembershipError::Busy);
         }
-        Ok(committed.log_id().map_or(0, |id| id.index))
+        Ok(metrics.committed_membership_config.log_id().map_or(0, |id| id.index))
+    }
+
+    /// Waits until raft's metrics show no pending change, and a membership of at least this log index. Raft updates the
+    /// metrics only after it has reported a change as done, and all checks read them.
+    async fn wait_committed(&self, index: u64) -> Result<(), MembershipError> {
+        let is_committed = |metrics: &RaftMetrics<Types>| {
+            let committed = metrics.committed_membership_config.log_id();
+            committed == metrics.membership_config.log_id() && committed.is_some_and(|id| id.index >= index)
+        };
+        let wait = self.group.wait(Some(self.timing.change_timeout));
+        wait.metrics(is_committed, "a committed membership").await.map(drop).map_err(|_| MembershipError::Busy)
     }
 
     /// Gives a new node the name of the group. The node refuses if its number or address differs, or if it has a log.
@@ -359,20 +369,20 @@ impl MembershipChanges {
         verify_address(&self.dialer, &self.name, node, address, time_limit).await
     }
 
-    /// Makes one membership change. It is committed when this returns.
+    /// Makes one membership change, after any that is in progress. It is committed when this returns.
     pub(crate) async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), MembershipError> {
         let changed = async {
             loop {
                 match self.group.change_membership(change.clone(), false).await {
-                    Ok(_) => return Ok(()),
+                    Ok(changed) => return self.wait_committed(changed.log_id.index).await,
                     Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => match forward.reason {
                         // This member leads, and its term has just begun. Nothing of this step was appended.
                         ForwardReason::LeaseExpired => self.leadership.confirm().await?,
                         _ => return Err(not_leader(forward)),
                     },
                     Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                        ChangeMembershipError::InProgress(_),
-                    ))) => return Err(MembershipError::Busy),
+                        ChangeMembershipError::InProgress(pending),
+                    ))) => self.wait_committed(pending.membership_log_id.map_or(0, |id| id.index)).await?,
                     Err(error) => return Err(unavailable(error)),
                 }
             }

@@ -328,3 +328,17 @@ async fn a_new_member_catches_up_by_a_snapshot() {
     wait_for_tokens(&net, 2, &expected).await;
     assert!(net.node(2).status().snapshot.is_some(), "it received a snapshot");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_waits_for_the_one_before_it() {
+    let mut net = Net::group(1).await;
+    for id in 2..=4 {
+        net.start(id).await;
+    }
+    let added = futures::future::join_all((2..=4).map(|id| net.add(1, id, true))).await;
+    assert!(added.iter().all(Result::is_ok), "{added:?}");
+    assert_eq!(net.node(1).status().voters.len(), 4, "the status shows a change as soon as it is reported");
+    let removed = futures::future::join_all((3..=4).map(|id| net.remove(1, id))).await;
+    assert!(removed.iter().all(Result::is_ok), "{removed:?}");
+    assert_eq!(net.node(1).status().voters.len(), 2);
+}
