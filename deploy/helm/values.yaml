@@ -4,6 +4,9 @@
 nameOverride: ""
 fullnameOverride: ""
 
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
 # Labels of all objects and pods.
 commonLabels: {}
 

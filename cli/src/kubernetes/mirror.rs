@@ -41,7 +41,7 @@ pub(super) async fn run(flags: &Mirror) -> Result<(), MirrorError> {
 
 /// Replaces the name of a Service by its address, which stays the same for as long as the Service exists.
 fn for_machines(mut url: Url) -> Result<Url, MirrorError> {
-    if url.domain().is_some_and(|domain| domain.ends_with(".svc")) {
+    if url.domain().is_some_and(|domain| domain.split('.').nth(2) == Some("svc")) {
         let addresses = url.socket_addrs(|| None).map_err(|error| MirrorError::Resolve(url.to_string(), error))?;
         if let Some(address) = addresses.first() {
             // Fails only for URLs that cannot have a host.

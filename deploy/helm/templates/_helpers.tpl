@@ -74,10 +74,15 @@ node-{{ last $ }}.{{ . }}:7000
 {{- end }}
 {{- end }}
 
+{{- /* The domain of the release's Services. With the final dot, a pod does not try its search list, which leads to other namespaces. */}}
+{{- define "roadstead.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain | trimSuffix "." }}.
+{{- end }}
+
 {{- /* The address of a node within this Kubernetes cluster: (list . NUMBER). */}}
 {{- define "roadstead.nodeAddress" -}}
 {{- $name := include "roadstead.name" (first .) -}}
-{{ $name }}-node-{{ last . }}.{{ $name }}-node.{{ (first .).Release.Namespace }}.svc:7000
+{{ $name }}-node-{{ last . }}.{{ $name }}-node.{{ include "roadstead.domain" (first .) }}:7000
 {{- end }}
 
 {{- define "roadstead.nodeVolume" -}}
@@ -124,7 +129,7 @@ resources:
 {{- if .Values.tlsSecret -}}
 {{ .Values.config.public_url | default (printf "https://%s" (required "set host to a name in the certificate of tlsSecret" .Values.host)) | trimSuffix "/" }}
 {{- else -}}
-http://{{ include "roadstead.name" . }}.{{ .Release.Namespace }}.svc
+http://{{ include "roadstead.name" . }}.{{ include "roadstead.domain" . }}
 {{- end }}
 {{- end }}
 
@@ -301,7 +306,7 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- $nodes := .Values.join.nodes }}
 {{- if .Values.nodes.replicas }}
-  {{- $nodes = prepend $nodes (printf "%s-node.%s.svc:7000" (include "roadstead.name" .) .Release.Namespace) }}
+  {{- $nodes = prepend $nodes (printf "%s-node.%s:7000" (include "roadstead.name" .) (include "roadstead.domain" .)) }}
 {{- end }}
 {{- $cluster := dict "nodes" $nodes "peer_listen" (printf "%s:7100" (include "roadstead.anyAddress" .)) }}
 {{- with .Values.sharedDirectoryClaim }}

@@ -77,7 +77,7 @@ spec:
             {{- if $external.domain }}
             - {name: ROADSTEAD_ADDRESS, value: {{ include "roadstead.memberAddress" (list . "$(ROADSTEAD_NODE_ID)") }}}
             {{- else }}
-            - {name: ROADSTEAD_ADDRESS, value: $(POD_NAME).{{ $name }}.{{ .Release.Namespace }}.svc:7000}
+            - {name: ROADSTEAD_ADDRESS, value: $(POD_NAME).{{ $name }}.{{ include "roadstead.domain" . }}:7000}
             {{- end }}
             - {name: ROADSTEAD_LISTEN, value: "{{ include "roadstead.anyAddress" . }}:7000"}
             - {name: ROADSTEAD_ADMIN_LISTEN, value: "{{ include "roadstead.anyAddress" . }}:7001"}

@@ -64,9 +64,11 @@ fn is_name(host: &str) -> bool {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    let numeric = host.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
+    // A final dot makes a name absolute.
+    let labels = host.strip_suffix('.').unwrap_or(host);
+    let numeric = labels.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
     let is_address = || host.parse::<std::net::Ipv4Addr>().is_ok();
-    host.len() <= NAME_MAX && host.split('.').all(is_label) && (!numeric || is_address())
+    host.len() <= NAME_MAX && labels.split('.').all(is_label) && (!numeric || is_address())
 }
 
 impl From<SocketAddr> for HostPort {
@@ -141,7 +143,7 @@ mod tests {
 
     #[test]
     fn reads_what_people_write() {
-        for text in ["a:1", "localhost:7000", "node-a.example:65535", "10.0.0.1:7000", "[::1]:7000", "a_b.svc:7000"] {
+        for text in ["a:1", "localhost:7000", "node-a.example:65535", "10.0.0.1:7000", "[::1]:7000", "a_b.svc.:7000"] {
             assert_eq!(text.parse::<HostPort>().map(|address| address.to_string()), Ok(text.to_owned()), "{text}");
         }
         for text in [
