@@ -73,16 +73,8 @@ fn puller(services: &Services) -> Puller {
         resolver: Arc::clone(&services.resolver),
         blobs: Arc::clone(&services.blobs),
         prefetcher: config.prefetch.map(|settings| {
-            let FetchServices { client, metadata, clock, tasks, .. } = fetch.clone();
-            Prefetcher::new(
-                Arc::clone(&services.blobs.downloads),
-                client,
-                metadata,
-                clock,
-                metrics.prefetches.clone(),
-                tasks,
-                settings,
-            )
+            let FetchServices { clock, tasks, .. } = fetch.clone();
+            Prefetcher::new(Arc::clone(&services.blobs), clock, metrics.prefetches.clone(), tasks, settings)
         }),
         steering: Arc::clone(&services.warm_up.steering),
         metadata: Arc::clone(&fetch.metadata),

@@ -10,7 +10,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
 use roadstead_access::authorization::Permit;
 use roadstead_base::metrics::PullMetrics;
-use roadstead_cache::fetch::prefetch::{Prefetcher, trigger};
+use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::shared_layers::SharedContent;
 use roadstead_cache::steering::{ServeError, Served, Steering};
@@ -105,7 +105,7 @@ impl ManifestResponder<'_> {
             };
             self.usage.record_download(permit.group(), entry);
             if let Some(prefetcher) = self.prefetcher {
-                trigger::manifest_served(prefetcher, permit, resolved.upstream, &manifest.bytes, &manifest.first_serve);
+                prefetcher.manifest_served(permit, resolved.upstream, &manifest.bytes, &manifest.prefetch_due);
             }
             if let Some(digest) = &digest {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));

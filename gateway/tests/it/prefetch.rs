@@ -145,17 +145,14 @@ async fn the_first_get_starts_the_prefetch_and_head_does_not() {
 }
 
 #[tokio::test]
-async fn a_cached_manifest_starts_no_prefetch() {
-    let world = World::start().await;
+async fn a_manifest_that_another_gateway_has_fetched_starts_the_prefetch_too() {
+    let world = World::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000]);
-    pull_manifest(&world, "a", "x").await;
+    let other = world.second_gateway().await;
+    assert_eq!(world.request_url(Method::HEAD, &other.url(&manifest("a", "x")), &[]).await.status, 200);
     world.settle(image.digest()).await;
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 0, "off is off");
-
-    let world = world.prefetching(1).await;
     pull_manifest(&world, "a", "x").await;
-    wait_for_earlier_prefetches(&world, 1000).await;
-    assert_eq!(world.upstream().counters().blob_gets(image.id()), 0);
+    settle_all(&world, &image).await;
 }
 
 #[tokio::test]
@@ -341,17 +338,62 @@ async fn a_prefetch_that_was_queued_too_long_is_dropped() {
     assert_eq!(world.upstream().counters().of(Kind::BlobGet), 1);
 }
 
+/// `a:x` and `b:x`, and the layer that both have.
+fn with_common_base(world: &World) -> (Image, Image, String) {
+    let first = pushed(world, "a", 1, &[100_000]);
+    let second = Image::builder(2).base(&first).layers(&[2000]).build();
+    world.upstream().push("b", "x", &second);
+    let base = first.layers()[0].digest().to_owned();
+    (first, second, base)
+}
+
+/// Waits until `b` has the base layer without a request of a client, and pulls it in an outage.
+async fn assert_base_survives_an_outage(world: &World, base: &str) {
+    wait_for_outcome(world, "shared", 1).await;
+    assert_eq!(world.upstream().counters().blob_gets(base), 1);
+    world.upstream().stop().await;
+    assert_eq!(world.get(&blob("b", base)).await.digest(), base);
+}
+
 #[tokio::test]
-async fn a_blob_that_another_repository_has_is_not_prefetched() {
+async fn a_stored_base_layer_is_recorded_for_the_next_image_without_a_download() {
     let world = World::start().await.prefetching(4).await;
-    let image = pushed(&world, "a", 1, &[1000, 2000]);
-    world.upstream().push("b", "x", &image);
+    let (first, _, base) = with_common_base(&world);
+    pull_manifest(&world, "a", "x").await;
+    settle_all(&world, &first).await;
+    pull_manifest(&world, "b", "x").await;
+    assert_base_survives_an_outage(&world, &base).await;
+}
+
+#[tokio::test]
+async fn a_base_layer_that_is_still_downloading_here_or_at_another_gateway_is_recorded_afterwards() {
+    for is_elsewhere in [false, true] {
+        let world = World::start().await.prefetching(1).await;
+        let (_, second, base) = with_common_base(&world);
+        let other = world.second_gateway().await;
+        world.upstream().set_faults([hang(10).of(&base)]);
+        let url = if is_elsewhere { other.url(&blob("a", &base)) } else { world.url(&blob("a", &base)) };
+        let download = world.send(Method::GET, &url, &[]).await.unwrap();
+        pull_manifest(&world, "b", "x").await;
+        // It follows the base layer in the queue.
+        world.settle(second.layers()[1].digest()).await;
+        world.upstream().release();
+        read(download).await.unwrap();
+        assert_base_survives_an_outage(&world, &base).await;
+    }
+}
+
+#[tokio::test]
+async fn a_later_pull_repeats_a_prefetch_that_has_failed() {
+    let world = World::start().await.prefetching(1).await;
+    let image = pushed(&world, "a", 1, &[1000]);
+    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
+    pull_manifest(&world, "a", "x").await;
+    wait_for_outcome(&world, "upstream_failing", 1).await;
+    world.upstream().set_faults([]);
+    world.clock.advance(std::time::Duration::from_secs(60));
     pull_manifest(&world, "a", "x").await;
     settle_all(&world, &image).await;
-    pull_manifest(&world, "b", "x").await;
-    wait_for_outcome(&world, "stored", 3).await;
-    let counters = world.upstream().counters();
-    assert_eq!((counters.of(Kind::BlobGet), counters.of(Kind::BlobHead)), (3, 0));
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The requests of a client. Each round goes to a random gateway, as behind a load balancer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -31,6 +31,7 @@ pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, 
     };
     let mut next = client.begins;
     let mut first_images = BTreeMap::new();
+    let mut kept_blobs = BTreeSet::new();
     for _ in 0..client.rounds {
         if next > DURATION {
             return;
@@ -54,8 +55,10 @@ pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, 
         };
         if let Some(image) = session.ask(question.clone(), Reading::Fast).await {
             first_images.entry(name).or_insert(image);
-            if matches!(client.habit, Habit::Pull | Habit::PullByDigest) {
-                session.pull_platform(random, &question, image).await;
+            match client.habit {
+                Habit::Pull | Habit::PullByDigest => session.pull_platform(random, &question, image).await,
+                Habit::PullKeepingLayers => session.pull_missing(random, &question, image, &mut kept_blobs).await,
+                _ => {}
             }
         }
         next = (next + client.interval).max(world.now());
@@ -88,6 +91,21 @@ impl<C: Cluster> Session<'_, C> {
                 _ => Reading::Fast,
             };
             self.ask(Question { method, range, ..question(Target::Blob(blob), manifest) }, reading).await;
+        }
+    }
+
+    /// Requests one manifest of an index, and all of its blobs that are not among the `kept` ones.
+    async fn pull_missing(&mut self, random: &mut StdRng, first: &Question, index: usize, kept: &mut BTreeSet<usize>) {
+        let manifest = pick(random, &self.world.state().catalog.objects[index].children);
+        let blobs = self.world.state().catalog.objects[manifest].children.clone();
+        let question = |target, parent| Question { target, parent: Some(parent), ..first.clone() };
+        if self.ask(question(Target::Manifest(manifest), index), Reading::Fast).await.is_none() {
+            return;
+        }
+        for blob in blobs {
+            if !kept.contains(&blob) {
+                kept.extend(self.ask(question(Target::Blob(blob), manifest), Reading::Fast).await);
+            }
         }
     }
 

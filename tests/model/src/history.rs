@@ -109,6 +109,7 @@ pub(crate) struct Step {
 /// Everything that happened in a run. Its text has one line for each event, in order.
 #[derive(Debug, Default)]
 pub struct History {
+    pub(crate) prefetches: bool,
     pub(crate) products: Vec<Product>,
     pub(crate) steps: Vec<Step>,
     pub(crate) statements: Vec<Statement>,

@@ -171,6 +171,8 @@ pub(crate) enum Habit {
     Pull,
     /// The same, but by digest once it knows one.
     PullByDigest,
+    /// The tag, a platform, and those of its blobs that the client has not received before, for whichever repository.
+    PullKeepingLayers,
     ListTags,
     ListReferrers,
     WithoutToken,
@@ -244,7 +246,10 @@ impl Plan {
         for (at, name) in layers.take(HERDS) {
             clients.extend((0..HERD).map(|_| member_of_herd(random, at, name)));
         }
-        Self { prefetch: pick(random, &[0, 4]), settings, products, changes, clients }
+        let prefetch = pick(random, &[0, 4]);
+        // A lasting runner, which pulls all names.
+        clients.push(Client { habit: Habit::PullKeepingLayers, name: None, ..client(random, CLIENTS - 1, &times) });
+        Self { prefetch, settings, products, changes, clients }
     }
 }
 

@@ -42,6 +42,7 @@ pub async fn play(plan: &Plan, world: &World, cluster: &impl Cluster) -> io::Res
     };
     tokio::join!(changes, clients.collect::<FuturesUnordered<_>>().count()).0?;
     let mut history = std::mem::take(&mut world.state().history);
+    history.prefetches = plan.prefetch > 0;
     world.state().history.products.clone_from(&plan.products);
     let random = &mut StdRng::seed_from_u64(plan.clients[0].seed);
     history.named_pulls = operator.try_names(&registries, &history, random).await?;

@@ -21,7 +21,7 @@ impl PrefetchMetrics {
                 "roadstead_prefetches",
                 "Prefetches of blobs of served manifests, by outcome",
                 "outcome",
-                &["fetched", "promoted", "stored", "running", "failed"],
+                &["fetched", "promoted", "stored", "shared", "running", "failed"],
             ),
             running: up_down_counter(
                 meter,

@@ -10,7 +10,7 @@ use super::case::{
 use super::{AnswerPromise, Promise, only_if};
 use crate::cluster::REQUEST_TIMEOUT;
 use crate::history::{Answer, Fault, Meaning, Target};
-use crate::settings::Upstream;
+use crate::settings::{Seconds, Upstream};
 
 pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
@@ -53,6 +53,11 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         quote: "Content that is addressed by digest never becomes stale and is not revalidated. … \
                 A layer that images of two upstreams have is recorded for both when it is pulled",
         check: copy_by_digest,
+    },
+    Promise {
+        name: "complete image",
+        quote: "So the image is complete for an outage, also if the client already had some of its layers.",
+        check: complete_image,
     },
     Promise {
         name: "copy of a list",
@@ -178,6 +183,31 @@ fn copy_by_digest(case: &Case<'_>) -> Option<bool> {
         question.target == case.question.target && question.method == Method::GET && content.is_some()
     });
     Some(!pulls.any(|earlier| case.candidates.iter().any(|upstream| is_cached(upstream, earlier))))
+}
+
+/// Every blob of an image is cached soon after a client has got its manifest, whichever blobs that client has requested.
+fn complete_image(case: &Case<'_>) -> Option<bool> {
+    const PREFETCH: Seconds = 10.0;
+    only_if(case.history.prefetches && matches!(case.question.target, Target::Blob(_)))?;
+    only_if(case.answer.status != 0 && case.answer.cache_status != "hit")?;
+    let manifest = Target::Manifest(case.question.parent?);
+    let was_prefetched = |upstream: &Upstream, earlier: &Answer| {
+        let deleted = case.last_change(upstream, |change| empties_cache(change) || case.deletes_entry(change)).end;
+        let meanwhile = earlier.began - SPREAD..earlier.ended + PREFETCH;
+        let has_sent_manifest = case.history.statements.iter().any(|said| {
+            (said.registry, said.target) == (upstream.registry, Some(manifest))
+                && (earlier.began..=earlier.ended).contains(&said.at)
+                && is_here(&said.meaning)
+        });
+        has_sent_manifest
+            && deleted < meanwhile.start
+            && meanwhile.end < case.answer.began
+            && case.failing_until(upstream, meanwhile.end) < meanwhile.start - MINUTE
+            && case.last_step(|step| step.began < meanwhile.end).end < meanwhile.start
+            && case.statements(upstream).all(|said| is_here(&said.meaning) || said.at > meanwhile.end)
+    };
+    let mut pulls = case.earlier().filter(|earlier| earlier.question.target == manifest && earlier.content.is_some());
+    Some(!pulls.any(|earlier| case.candidates.iter().any(|upstream| was_prefetched(upstream, earlier))))
 }
 
 fn copy_of_list(case: &Case<'_>) -> Option<bool> {

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use super::error::{FetchError, upstream_fault};
 use super::other_regions::Regions;
-use super::prefetch::trigger::FirstServe;
+use super::prefetch::due::PrefetchDue;
 use super::record::{RecordTarget, Recorder, UnstoredManifest};
 use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
 use crate::metadata_cache::{AccessibleContent, MetadataCache};
@@ -46,8 +46,7 @@ pub struct Manifest {
     pub digest: Digest,
     pub bytes: Bytes,
     pub content_headers: ContentHeaders,
-    /// Whether a client has received the manifest since it was fetched from an upstream.
-    pub first_serve: FirstServe,
+    pub prefetch_due: PrefetchDue,
     /// See `roadstead_base::oci::manifest::is_image`.
     pub is_image: bool,
     /// When its content access was first recorded.
@@ -59,7 +58,7 @@ pub struct Manifest {
 struct CachedManifest {
     bytes: Bytes,
     content_headers: ContentHeaders,
-    first_serve: FirstServe,
+    prefetch_due: PrefetchDue,
     is_image: bool,
 }
 
@@ -127,7 +126,7 @@ impl Manifests {
         }
         let bytes = self.load_stored(digest, known).await?;
         self.metadata.insert_children(view, repository, &manifest::children(&bytes));
-        Some(self.keep(*digest, &known.access, bytes, false))
+        Some(self.keep(*digest, &known.access, bytes))
     }
 
     /// Like [`Manifests::load`], but from memory only.
@@ -135,7 +134,7 @@ impl Manifests {
         if known.access.kind != ContentKind::Manifest {
             return None;
         }
-        let CachedManifest { bytes, mut content_headers, first_serve, is_image } = self.memory.0.get(digest)?;
+        let CachedManifest { bytes, mut content_headers, prefetch_due, is_image } = self.memory.0.get(digest)?;
         let media_type = known.access.media_type.as_str();
         // Another upstream may state another media type for the same bytes.
         if content_headers.media_type() != media_type {
@@ -145,26 +144,26 @@ impl Manifests {
             digest: *digest,
             bytes,
             content_headers,
-            first_serve,
+            prefetch_due,
             is_image,
             created_at: known.access.created_at,
         })
     }
 
-    fn keep(&self, digest: Digest, access: &ContentAccess, bytes: Bytes, is_new: bool) -> Manifest {
+    fn keep(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
         let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), Some(bytes.len() as u64));
-        let first_serve = FirstServe::new(is_new);
+        let prefetch_due = PrefetchDue::default();
         let is_image = roadstead_base::oci::manifest::is_image(&bytes);
         self.memory.0.insert(
             digest,
             CachedManifest {
                 bytes: bytes.clone(),
                 content_headers: content_headers.clone(),
-                first_serve: first_serve.clone(),
+                prefetch_due: prefetch_due.clone(),
                 is_image,
             },
         );
-        Manifest { digest, bytes, content_headers, first_serve, is_image, created_at: access.created_at }
+        Manifest { digest, bytes, content_headers, prefetch_due, is_image, created_at: access.created_at }
     }
 
     async fn load_stored(&self, digest: &Digest, known: &AccessibleContent) -> Option<Bytes> {
@@ -226,7 +225,7 @@ impl Manifests {
         metadata.insert_children(view, repository, &children);
         let content = AccessibleContent { access: access.clone(), location: None };
         metadata.insert_if_current(generation, view, repository, digest, content);
-        let manifest = self.keep(*digest, &access, bytes.clone(), false);
+        let manifest = self.keep(*digest, &access, bytes.clone());
         // The lease of the copy provides the token and the revision.
         let entry = entry_of(view, repository, Reference::Digest(*digest));
         let target = RecordTarget { entry, upstream_epoch: view.upstream.epoch, began: Revision(0) };
@@ -399,7 +398,7 @@ impl ManifestRequest<'_> {
         };
         let repository = &entry.repository;
         let accessible = AccessibleContent { access: recorder.access(&target, &content), location: None };
-        let manifest = manifests.keep(fetched.digest, &accessible.access, fetched.bytes.clone(), true);
+        let manifest = manifests.keep(fetched.digest, &accessible.access, fetched.bytes.clone());
         metadata.insert_children(view, repository, &content.children);
         metadata.insert_if_current(generation, view, repository, &fetched.digest, accessible);
         recorder.store_manifest(

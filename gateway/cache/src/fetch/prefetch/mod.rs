@@ -1,16 +1,18 @@
-//! Downloads what a client will request next: the configuration and the layers of an image whose manifest was just
-//! fetched from an upstream and served.
+//! Completes an image whose manifest was served: downloads its configuration and its layers, which the client requests next.
+//!
+//! A client does not request the layers that it already has, but the next client may need them while the upstream is unavailable. So
+//! a layer that is stored for another repository gets content access for this one.
 //!
 //! A prefetch is an ordinary download, with the same lease, content access and record as one that a client starts, so there is no
 //! second implementation. Only its start differs: few prefetches run at once, and only while few downloads are running. A queued blob
 //! holds no resources. If a client requests it first, the client starts the download at once, and the prefetch finds it running.
 //! A client that requests a blob during its prefetch joins it. It then counts as that client's download, and its slot is released.
 //!
-//! A failed prefetch fails no pull and is not retried, because a client that needs the blob requests it. Prefetching
-//! pauses while an upstream fails or results cannot be stored.
+//! A failed prefetch fails no pull, and a later pull of the manifest repeats it. Prefetching pauses while an upstream fails or
+//! results cannot be stored.
 
+pub mod due;
 mod select_blobs;
-pub mod trigger;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,35 +29,34 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Monotonic;
 use roadstead_proto::{limits, trace};
-use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::by_source::Circuit;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
+use self::due::PrefetchDue;
 use self::select_blobs::PlannedBlob;
 use super::blob_target::BlobTarget;
+use super::blobs::Blobs;
 use super::in_flight::error::DownloadError;
 use super::in_flight::{Download, DownloadState};
-use super::join_or_start::RunningDownloads;
-use crate::metadata_cache::MetadataCache;
 
 /// Maximum number of queued blobs. Further ones are downloaded when a client requests them. Enough for eight images of
 /// the largest kind or fifty common ones, at some 300 bytes per blob.
 const PREFETCH_QUEUE_MAX: usize = 1024;
 /// How long a blob may be queued. By then the client that received the manifest has requested the blob or is gone.
 const PREFETCH_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
-/// How long prefetching pauses after a blob could not be stored. Such a blob is downloaded again when a client requests
-/// it.
-const PREFETCH_STORE_PAUSE: Duration = Duration::from_secs(60);
+/// How long prefetching pauses after a blob could not be stored, and when an incomplete image is prefetched again.
+const PREFETCH_PAUSE: Duration = Duration::from_secs(60);
+/// The first pause while a blob is downloaded for another repository or by another gateway. It doubles.
+const FIRST_RECHECK_AFTER: Duration = Duration::from_millis(500);
 /// Number of prefetched blobs remembered as not yet requested by a client. Used for a metric.
 const PREFETCHED_IN_MEMORY: u64 = 10_000;
 
 /// Starts prefetches. See the module documentation.
 pub struct Prefetcher {
-    downloads: Arc<RunningDownloads>,
-    client: Arc<UpstreamClient>,
-    metadata: Arc<MetadataCache>,
+    blobs: Arc<Blobs>,
     clock: Arc<dyn Clock>,
     metrics: PrefetchMetrics,
     tasks: TaskTracker,
@@ -88,18 +89,19 @@ enum PrefetchPause {
     Store(GroupId),
 }
 
-enum PrefetchDecision {
-    /// The prefetch started this download.
-    Leads(Arc<Download>),
-    /// No download, for this reason.
-    Nothing(&'static str),
+/// How the prefetch of a blob has ended, with its label in the metrics.
+#[derive(Debug, Clone, Copy)]
+enum Outcome {
+    /// The image has the blob, a client is downloading it, or the upstream does not have it.
+    Done(&'static str),
+    /// The blob is being downloaded for another repository, or by another gateway.
+    Elsewhere,
+    Failed(&'static str),
 }
 
 impl Prefetcher {
     pub fn new(
-        downloads: Arc<RunningDownloads>,
-        client: Arc<UpstreamClient>,
-        metadata: Arc<MetadataCache>,
+        blobs: Arc<Blobs>,
         clock: Arc<dyn Clock>,
         metrics: PrefetchMetrics,
         tasks: TaskTracker,
@@ -107,9 +109,7 @@ impl Prefetcher {
     ) -> Arc<Self> {
         let at_once = settings.at_once.get();
         Arc::new(Self {
-            downloads,
-            client,
-            metadata,
+            blobs,
             clock,
             metrics,
             tasks,
@@ -127,23 +127,32 @@ impl Prefetcher {
         self.stopped.cancel();
     }
 
-    /// Queues the blobs of a manifest that was fetched from an upstream and is now served. Never waits: blobs that do
-    /// not fit into the queue are dropped.
-    fn queue_blobs(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &[u8]) {
+    /// Queues the blobs of a manifest that answers a GET, if its prefetch is due. Never waits.
+    pub fn manifest_served(
+        self: &Arc<Self>,
+        permit: &Permit,
+        upstream: UpstreamId,
+        manifest: &[u8],
+        due: &PrefetchDue,
+    ) {
+        if !due.take(&*self.clock) {
+            return;
+        }
         let Some(view) = permit.registry().upstream(upstream) else { return };
         let permit = permit.at(view);
         let since = self.clock.monotonic();
         for blob in select_blobs::plan(manifest) {
             let Some(place) = self.queue.try_take(&view.pulling_group()) else {
-                self.count("full");
+                self.finish(Outcome::Failed("full"), due);
                 continue;
             };
             let queued = QueuedBlob { permit: permit.clone(), view: Arc::clone(view), blob, since };
             let prefetcher = Arc::clone(self);
+            let due = due.clone();
             self.tasks.spawn(trace::in_background(async move {
-                let outcome = prefetcher.run(&queued).await;
-                debug!(digest = %queued.blob.digest, upstream = %queued.view.label, outcome, "prefetch");
-                prefetcher.count(outcome);
+                let outcome = prefetcher.stopped.run_until_cancelled(prefetcher.run(&queued)).await;
+                debug!(digest = %queued.blob.digest, upstream = %queued.view.label, ?outcome, "prefetch");
+                prefetcher.finish(outcome.unwrap_or(Outcome::Failed("draining")), &due);
                 drop(place);
             }));
         }
@@ -158,75 +167,121 @@ impl Prefetcher {
         is_first
     }
 
-    fn count(&self, outcome: &'static str) {
-        self.metrics.ended(outcome);
+    fn finish(&self, outcome: Outcome, due: &PrefetchDue) {
+        if !matches!(outcome, Outcome::Done(_)) {
+            due.again_at(self.clock.monotonic().after(PREFETCH_PAUSE));
+        }
+        self.metrics.ended(match outcome {
+            Outcome::Done(label) | Outcome::Failed(label) => label,
+            Outcome::Elsewhere => "elsewhere",
+        });
     }
 
-    /// Waits until the prefetch may start, and then runs it.
-    async fn run(&self, queued: &QueuedBlob) -> &'static str {
-        let turn = async {
-            let permit = self.running.take(&queued.view.pulling_group()).await;
-            self.downloads.quiet().await;
-            permit
-        };
-        match self.stopped.run_until_cancelled(turn).await {
-            Some(_slot) => self.prefetch(queued).await,
-            None => "draining",
+    /// Prefetches a blob when it is its turn. If it is being downloaded elsewhere, content access is obtained afterwards.
+    async fn run(&self, queued: &QueuedBlob) -> Outcome {
+        let mut pause = FIRST_RECHECK_AFTER;
+        loop {
+            let slot = self.running.take(&queued.view.pulling_group()).await;
+            self.blobs.quiet().await;
+            let outcome = self.prefetch(queued).await;
+            if !matches!(outcome, Outcome::Elsewhere) || pause > PREFETCH_WAIT_MAX / 2 {
+                return outcome;
+            }
+            drop(slot);
+            tokio::time::sleep(pause).await;
+            pause *= 2;
         }
     }
 
-    async fn prefetch(&self, queued: &QueuedBlob) -> &'static str {
+    async fn prefetch(&self, queued: &QueuedBlob) -> Outcome {
         let QueuedBlob { permit, view, blob, since } = queued;
+        let Blobs { metadata, client, access, downloads, .. } = &*self.blobs;
+        let repository = permit.repository();
+        if metadata.cached(view, repository, &blob.digest).is_some() {
+            return Outcome::Done("stored");
+        }
         let now = self.clock.monotonic();
         if now.since(*since) > PREFETCH_WAIT_MAX {
-            return "late";
+            return Outcome::Failed("late");
+        }
+        // A result could not be recorded, and would be downloaded again.
+        let Ok(looked_up) = metadata.look_up(permit.registry(), repository, &blob.digest).await else {
+            return Outcome::Failed("no_metadata");
+        };
+        if !looked_up.known.is_empty() {
+            return Outcome::Done("stored");
         }
         // A prefetch does not probe the circuit breaker either: that is left to requests that need the answer.
-        let is_available = self.client.is_available(view, Circuit::Blobs);
-        if !is_available || self.is_in_the_way(PrefetchPause::Upstream(view.upstream.id), now) {
-            return "upstream_failing";
+        if !client.is_available(view, Circuit::Blobs) || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
+        {
+            return Outcome::Failed("upstream_failing");
         }
-        if self.is_in_the_way(PrefetchPause::Store(view.pulling_group()), now) {
-            return "store_failing";
+        if self.is_paused(PrefetchPause::Store(view.pulling_group()), now) {
+            return Outcome::Failed("store_failing");
         }
-        let download = match self.start(permit, view, blob).await {
-            PrefetchDecision::Leads(download) => download,
-            PrefetchDecision::Nothing(reason) => return reason,
+        let target = BlobTarget {
+            view: Arc::clone(view),
+            repository: repository.clone(),
+            digest: blob.digest,
+            size: Some(blob.size),
+            requester: permit.requester(),
         };
+        if metadata.failures.get(view, &target.request_key()).is_some() {
+            return Outcome::Done("not_here");
+        }
+        if looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id) {
+            match access.obtain(&target, &looked_up).await {
+                UpstreamAnswer::Here(Some(_)) => return Outcome::Done("shared"),
+                UpstreamAnswer::NotHere(_) => return Outcome::Done("not_here"),
+                // Only a download proves that the repository has the blob.
+                UpstreamAnswer::Here(None) => {}
+            }
+        }
+        if let Some(download) = downloads.prefetch(&target, blob.size, looked_up.unreadable) {
+            return self.await_download(&download).await;
+        }
+        match downloads.find(&target.source(), &blob.digest) {
+            Some(running) if running.admits(view.upstream.id, repository) => Outcome::Done("running"),
+            _ => Outcome::Elsewhere,
+        }
+    }
+
+    /// Waits until a download that a prefetch has started ends, or a client joins it.
+    async fn await_download(&self, download: &Download) -> Outcome {
+        let BlobTarget { view, repository, digest, .. } = download.target();
         // Inserted at the start, because a client may request the blob while it is being prefetched.
-        self.unused.insert(blob.digest, ());
+        self.unused.insert(*digest, ());
         let _running = self.metrics.running();
         if !download.priority().ended_as_prefetch().await {
-            return "promoted";
+            return Outcome::Done("promoted");
         }
-        let is_kept = self.metadata.cached(view, permit.repository(), &blob.digest).is_some();
+        let is_kept = self.blobs.metadata.cached(view, repository, digest).is_some();
         let ended = download.answered().await;
         if let (DownloadState::Verified { size }, true) = (&ended, is_kept) {
             self.metrics.fetched(*size);
-            return "fetched";
+            return Outcome::Done("fetched");
         }
-        self.unused.remove(&blob.digest);
+        self.unused.remove(digest);
         match ended {
-            DownloadState::AlreadyStored(_) => "stored",
-            DownloadState::NotHere(_) => "not_here",
+            DownloadState::AlreadyStored(_) => Outcome::Done("stored"),
+            DownloadState::NotHere(_) => Outcome::Done("not_here"),
             DownloadState::Verified { .. } => {
-                self.avoid(PrefetchPause::Store(view.pulling_group()), PREFETCH_STORE_PAUSE);
-                "not_stored"
+                self.pause(PrefetchPause::Store(view.pulling_group()), PREFETCH_PAUSE);
+                Outcome::Failed("not_stored")
             }
-            // The lease holder stores the blob for all gateways.
-            DownloadState::Failed(DownloadError::Elsewhere) => "elsewhere",
+            DownloadState::Failed(DownloadError::Elsewhere) => Outcome::Elsewhere,
             DownloadState::Failed(failure) => {
-                debug!(digest = %blob.digest, upstream = %view.label, failure = failure.detail(), "a prefetch failed");
+                debug!(%digest, upstream = %view.label, failure = failure.detail(), "a prefetch failed");
                 if matches!(failure, DownloadError::Spool(_)) {
-                    self.avoid(PrefetchPause::Store(view.pulling_group()), PREFETCH_STORE_PAUSE);
+                    self.pause(PrefetchPause::Store(view.pulling_group()), PREFETCH_PAUSE);
                 }
                 if let DownloadError::Upstream { fault, .. } = failure {
                     let pause = fault.retry_after().unwrap_or_default().max(limits::FAULT_TTL);
-                    self.avoid(PrefetchPause::Upstream(view.upstream.id), pause);
+                    self.pause(PrefetchPause::Upstream(view.upstream.id), pause);
                 }
-                "failed"
+                Outcome::Failed("failed")
             }
-            DownloadState::Pending | DownloadState::Receiving { .. } => "failed",
+            DownloadState::Pending | DownloadState::Receiving { .. } => Outcome::Failed("failed"),
         }
     }
 
@@ -235,41 +290,14 @@ impl Prefetcher {
         self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_in_the_way(&self, trouble: PrefetchPause, now: Monotonic) -> bool {
-        self.pauses().get(&trouble).is_some_and(|until| now < *until)
+    fn is_paused(&self, cause: PrefetchPause, now: Monotonic) -> bool {
+        self.pauses().get(&cause).is_some_and(|until| now < *until)
     }
 
-    fn avoid(&self, trouble: PrefetchPause, pause: Duration) {
+    fn pause(&self, cause: PrefetchPause, pause: Duration) {
         let now = self.clock.monotonic();
         let mut pauses = self.pauses();
         pauses.retain(|_, until| now < *until);
-        pauses.insert(trouble, now.after(pause));
-    }
-
-    /// Starts the download of a blob, unless it is stored, already downloading, or known to be missing.
-    async fn start(&self, permit: &Permit, view: &Arc<UpstreamView>, blob: &PlannedBlob) -> PrefetchDecision {
-        let metadata = &self.metadata;
-        let repository = permit.repository();
-        let digest = &blob.digest;
-        if metadata.cached(view, repository, digest).is_some() {
-            return PrefetchDecision::Nothing("stored");
-        }
-        let Ok(looked_up) = metadata.look_up(permit.registry(), repository, digest).await else {
-            // The result could not be recorded and would be downloaded again.
-            return PrefetchDecision::Nothing("no_metadata");
-        };
-        // Another repository has delivered the blob, and this one may share it, so a client request needs only a HEAD.
-        if !looked_up.known.is_empty() || !looked_up.may_share.is_empty() {
-            return PrefetchDecision::Nothing("stored");
-        }
-        let view = Arc::clone(view);
-        let repository = repository.clone();
-        let requester = permit.requester();
-        let target = BlobTarget { view, repository, digest: *digest, size: Some(blob.size), requester };
-        if metadata.failures.get(&target.view, &target.request_key()).is_some() {
-            return PrefetchDecision::Nothing("not_here");
-        }
-        let download = self.downloads.prefetch(&target, blob.size, looked_up.unreadable);
-        download.map_or(PrefetchDecision::Nothing("running"), PrefetchDecision::Leads)
+        pauses.insert(cause, now.after(pause));
     }
 }
