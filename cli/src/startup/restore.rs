@@ -13,7 +13,7 @@ use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_storage::config::{Backend, Cloud};
 use roadstead_storage::error::StorageError;
-use roadstead_storage::object::{BackupName, ClusterObjects};
+use roadstead_storage::object::{Backup, BackupName, ClusterObjects};
 use roadstead_storage::open::{OpenError, open_backups};
 
 use super::open_buckets::checksum_keys;
@@ -88,6 +88,22 @@ impl Source {
         Ok(Self { name, store: open_backups(&backend, &checksum_keys(&keyring))?, keyring })
     }
 
+    /// The newest of these complete backups that the key opens. If there is none, reading the first one shows why.
+    async fn newest<'a>(&self, all: &'a [Backup]) -> &'a Backup {
+        // After those in the past, because the clock of this machine may be behind.
+        let now = SystemClock.now();
+        let ahead = all.len() - backups::usable(all, now).count();
+        for backup in all[ahead..].iter().chain(&all[..ahead]) {
+            match backups::check_key(&self.store, &self.keyring, backup).await {
+                Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
+                    progress(format_args!("skipping the backup {}: the secret key does not open it", backup.name));
+                }
+                _ => return backup,
+            }
+        }
+        &all[0]
+    }
+
     /// Returns the snapshot of a backup, as a file without a name on the disk of `directory`.
     pub(crate) async fn download(&self, wanted: Wanted, directory: &Path) -> Result<(File, BackupName), RestoreError> {
         let mut all = self
@@ -99,7 +115,7 @@ impl Source {
         let existing = all.iter().map(|backup| backup.name.to_string()).collect::<Vec<_>>().join(", ");
         let backup = match wanted {
             _ if all.is_empty() => return Err(RestoreError::NoBackup(self.name.clone())),
-            Wanted::Newest => backups::usable(&all, SystemClock.now()).next().unwrap_or(&all[0]),
+            Wanted::Newest => self.newest(&all).await,
             Wanted::Named(wanted) => {
                 let found = all.iter().find(|backup| backup.name == wanted);
                 found.ok_or_else(|| RestoreError::NotFound { wanted, existing: existing.clone() })?

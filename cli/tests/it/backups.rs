@@ -90,7 +90,7 @@ async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_backup_is_named_and_an_older_one_can_be_chosen() {
+async fn a_damaged_backup_is_named_and_a_restore_takes_the_one_before() {
     let world = World::new().await;
     with_lost_metadata(&world).await;
     let mut parts = files(&world.data("blobs/backups"));
@@ -98,10 +98,32 @@ async fn a_damaged_backup_is_named_and_an_older_one_can_be_chosen() {
     parts.sort();
     let [.., older, newest] = &parts[..] else { panic!("{parts:?}") };
     std::fs::copy(older, newest).unwrap();
-    assert!(ended(world.serve(&["--restore"])).1.contains("is damaged: choose an older backup"));
-    let name = older.parent().unwrap().file_name().unwrap().to_str().unwrap();
-    assert!(ended(world.serve(&["--restore", "2001-01-01T000000Z"])).1.contains(name));
-    Roadstead::start(world.serve(&["--restore", name])).stop();
+    let [older, newest] = [older, newest].map(|part| part.parent().unwrap().file_name().unwrap().to_str().unwrap());
+    assert!(ended(world.serve(&["--restore", newest])).1.contains("is damaged: choose an older backup"));
+    assert!(ended(world.serve(&["--restore", "2001-01-01T000000Z"])).1.contains(older));
+    let logged = Roadstead::start(world.serve(&["--restore"])).stop().logged;
+    assert!(logged.contains(&format!("skipping the backup {newest}")), "{logged}");
+    assert!(logged.contains(&format!("reading the backup {older}")), "{logged}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
+    let world = World::new().await;
+    let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
+    let written = || server.logged_so_far().matches("wrote a backup").count();
+    until("a backup is written", || written() > 0).await;
+    for minutes in 20..40 {
+        let time = std::time::SystemTime::now() + std::time::Duration::from_secs(minutes * 60);
+        let name = humantime::format_rfc3339_seconds(time).to_string().replace(':', "");
+        let folder = world.data("blobs/backups").join(name);
+        std::fs::create_dir(&folder).unwrap();
+        std::fs::write(folder.join("0.last"), "invented").unwrap();
+    }
+    let before = written();
+    until("backups are still written", || written() >= before + 3).await;
+    assert!(server.stop().logged.contains("the secret key does not open"));
+    let real = files(&world.data("blobs/backups")).into_iter().filter(|file| file.metadata().unwrap().len() > 100);
+    assert!(real.count() >= 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -88,9 +88,11 @@ impl ClusterObjects {
         written.map(drop).map_err(|error| without_object(Operation::Put, error))
     }
 
-    pub async fn get_part(&self, part: BackupPart) -> Result<Bytes, StorageError> {
+    /// `None` if the object has more than `max_bytes`.
+    pub async fn get_part(&self, part: BackupPart, max_bytes: u64) -> Result<Option<Bytes>, StorageError> {
         let failed = |error| without_object(Operation::Get, error);
-        self.0.store.get(&part.to_string().into()).await.map_err(failed)?.bytes().await.map_err(failed)
+        let object = self.0.store.get(&part.to_string().into()).await.map_err(failed)?;
+        if object.meta.size > max_bytes { Ok(None) } else { object.bytes().await.map(Some).map_err(failed) }
     }
 
     /// Removes a backup. Returns `Ok` if it does not exist.

@@ -2,10 +2,13 @@
 //!
 //! The gateway with the oldest session of each region writes them. All gateways list them, so the store is the only record of which
 //! backups exist. A backup is the snapshot file of the nodes, in parts. Each part is compressed, and encrypted under its own name.
+//!
+//! Only a backup that the secret key opens counts: any writer of the store can invent names.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use flate2::Compression;
@@ -29,6 +32,8 @@ use crate::cluster::leases::Session;
 
 /// Bytes of the snapshot in a part, before the compression.
 const PART_BYTES: usize = 8 << 20;
+/// No part is larger, although its last piece may end after [`PART_BYTES`].
+const OBJECT_MAX_BYTES: u64 = 4 * PART_BYTES as u64;
 /// How often at least the backups are listed. The first one is written that long after the start.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// Pause after a failed attempt, which may have read the whole metadata.
@@ -69,6 +74,8 @@ pub struct Backups {
     started_at: Instant,
     /// The time of the newest backup at the last listing; zero without one.
     newest: AtomicU64,
+    /// The listed backups that the secret key does not open, so that each is read once.
+    foreign: Mutex<BTreeSet<BackupName>>,
 }
 
 impl Backups {
@@ -89,6 +96,7 @@ impl Backups {
             interval,
             started_at: Instant::now(),
             newest: AtomicU64::new(0),
+            foreign: Mutex::default(),
         }
     }
 
@@ -122,7 +130,7 @@ impl Backups {
             loop {
                 has_written &= !self.owner.objects.has_other_owner();
                 // If the store is unavailable, the attempt reports that.
-                drop(self.list().await);
+                drop(self.find_newest().await);
                 let is_due = !has_written || self.newest().is_none() || self.age() >= interval;
                 if is_due
                     && Instant::now() >= next_attempt
@@ -147,11 +155,37 @@ impl Backups {
         stop.run_until_cancelled(work).await;
     }
 
-    async fn list(&self) -> Result<Vec<Backup>, StorageError> {
+    fn foreign(&self) -> MutexGuard<'_, BTreeSet<BackupName>> {
+        self.foreign.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn is_own(&self, backup: &Backup) -> Result<bool, BackupError> {
+        if self.foreign().contains(&backup.name) {
+            return Ok(false);
+        }
+        match check_key(&self.owner.store, &self.keyring, backup).await {
+            Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
+                warn!(backup = %backup.name, "the secret key does not open a backup in the store; it does not count");
+                self.foreign().insert(backup.name);
+                Ok(false)
+            }
+            checked => checked.map(|()| true),
+        }
+    }
+
+    async fn find_newest(&self) -> Result<(), BackupError> {
         let backups = self.owner.store.backups().await?;
-        let newest = usable(&backups, self.clock.now()).next();
-        self.newest.store(newest.map_or(0, |backup| backup.name.time().0), Ordering::Relaxed);
-        Ok(backups)
+        let listed: BTreeSet<BackupName> = backups.iter().map(|backup| backup.name).collect();
+        self.foreign().retain(|name| listed.contains(name));
+        let mut newest = 0;
+        for backup in usable(&backups, self.clock.now()) {
+            if self.newest() == Some(backup.name.time()) || self.is_own(backup).await? {
+                newest = backup.name.time().0;
+                break;
+            }
+        }
+        self.newest.store(newest, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Writes a backup, and deletes those that are no longer needed.
@@ -161,12 +195,21 @@ impl Backups {
         self.delete_unneeded().await?;
         let backup = BackupName::at(self.clock.now());
         let bytes = write(&self.owner.store, &self.keyring, backup, self.owner.meta.snapshot().await?).await?;
+        self.foreign().remove(&backup);
+        self.newest.store(backup.time().0, Ordering::Relaxed);
         info!(%backup, bytes, "wrote a backup of the metadata");
         self.delete_unneeded().await
     }
 
     async fn delete_unneeded(&self) -> Result<(), BackupError> {
-        for backup in unneeded(&self.list().await?, self.clock.now()) {
+        let backups = self.owner.store.backups().await?;
+        let mut own = Vec::new();
+        for backup in usable(&backups, self.clock.now()) {
+            if self.is_own(backup).await? {
+                own.push(backup);
+            }
+        }
+        for backup in unneeded(&backups, &own) {
             self.owner.store.delete(backup).await?;
         }
         Ok(())
@@ -214,13 +257,17 @@ pub async fn read_part(
     part: BackupPart,
     out: &mut impl Write,
 ) -> Result<(), BackupError> {
-    let compressed =
-        keyring.open_object(&part.to_string(), &store.get_part(part).await?).map_err(|error| match error {
-            SealError::OtherKey => BackupError::OtherKey,
-            _ => BackupError::Damaged(part),
-        })?;
-    io::copy(&mut GzDecoder::new(&compressed[..]), out)?;
+    io::copy(&mut GzDecoder::new(&open_part(store, keyring, part).await?[..]), out)?;
     Ok(())
+}
+
+async fn open_part(store: &ClusterObjects, keyring: &Keyring, part: BackupPart) -> Result<Vec<u8>, BackupError> {
+    let object = store.get_part(part, OBJECT_MAX_BYTES).await?.ok_or(BackupError::Damaged(part))?;
+    match keyring.open_object(&part.to_string(), &object) {
+        Ok(mut compressed) => Ok(std::mem::take(&mut *compressed)),
+        Err(SealError::OtherKey) => Err(BackupError::OtherKey),
+        Err(_) => Err(BackupError::Damaged(part)),
+    }
 }
 
 /// The complete backups that are not in the future, the newest first.
@@ -228,13 +275,27 @@ pub fn usable(backups: &[Backup], now: Timestamp) -> impl Iterator<Item = &Backu
     backups.iter().filter(move |backup| backup.is_complete() && backup.name.time() <= now.after(AHEAD_MAX))
 }
 
-/// The backups to delete. Age alone deletes none, so the last ones stay however long no new one succeeds.
-fn unneeded(backups: &[Backup], now: Timestamp) -> Vec<&Backup> {
-    let mut last_of_days: Vec<&Backup> = usable(backups, now).collect();
+/// Opens the last part of a complete backup, which is written after all others.
+///
+/// # Errors
+/// [`BackupError::OtherKey`] or [`BackupError::Damaged`] if this key has not written the backup.
+pub async fn check_key(store: &ClusterObjects, keyring: &Keyring, backup: &Backup) -> Result<(), BackupError> {
+    open_part(store, keyring, *backup.parts.last().expect("a listed backup has a part")).await.map(drop)
+}
+
+/// The backups to delete. `own` are the usable ones that the secret key opens. Age alone deletes none, so the last ones stay however
+/// long no new one succeeds. The others may be those of an earlier key, and stay until own ones of all days have followed them.
+fn unneeded<'a>(backups: &'a [Backup], own: &[&Backup]) -> Vec<&'a Backup> {
+    let mut last_of_days = own.to_vec();
     last_of_days.dedup_by_key(|backup| Day::of(backup.name.time()));
     last_of_days.truncate(KEPT_DAYS);
-    let old = usable(backups, now).skip(KEPT_NEWEST).filter(|backup| !last_of_days.contains(backup));
-    backups.iter().filter(|backup| !backup.is_complete()).chain(old).collect()
+    let is_unneeded = |backup: &&Backup| match own.iter().position(|own| own.name == backup.name) {
+        Some(newer) => newer >= KEPT_NEWEST && !last_of_days.contains(backup),
+        None => {
+            !backup.is_complete() || last_of_days.get(KEPT_DAYS - 1).is_some_and(|oldest| backup.name < oldest.name)
+        }
+    };
+    backups.iter().filter(is_unneeded).collect()
 }
 
 #[cfg(test)]
@@ -249,6 +310,10 @@ mod tests {
             name,
             parts: parts.iter().map(|&(number, is_last)| BackupPart { backup: name, number, is_last }).collect(),
         }
+    }
+
+    fn unneeded_at(backups: &[Backup], hour: u64) -> Vec<&Backup> {
+        unneeded(backups, &usable(backups, Timestamp(hour * HOUR)).collect::<Vec<_>>())
     }
 
     #[tokio::test]
@@ -276,12 +341,12 @@ mod tests {
         let mut backups = Vec::new();
         for hour in (0..=30 * 24).step_by(4) {
             backups.insert(0, backup(hour, &[(0, true)]));
-            let deleted: Vec<Backup> = unneeded(&backups, Timestamp(hour * HOUR)).into_iter().cloned().collect();
+            let deleted: Vec<Backup> = unneeded_at(&backups, hour).into_iter().cloned().collect();
             backups.retain(|backup| !deleted.contains(backup));
         }
         let ages: Vec<u64> = backups.iter().map(|backup| 30 * 24 - backup.name.time().0 / HOUR).collect();
         assert_eq!(ages, [0, 4, 8, 12, 16, 20, 28, 52, 76, 100, 124]);
-        assert_eq!(unneeded(&backups, Timestamp(400 * 24 * HOUR)), [] as [&Backup; 0]);
+        assert_eq!(unneeded_at(&backups, 400 * 24), [] as [&Backup; 0]);
     }
 
     #[test]
@@ -293,6 +358,14 @@ mod tests {
             backup(1, &[(0, false), (1, true)]),
         ];
         assert_eq!(usable(&backups, Timestamp(4 * HOUR)).collect::<Vec<_>>(), [&backups[3]]);
-        assert_eq!(unneeded(&backups, Timestamp(4 * HOUR)), [&backups[1], &backups[2]]);
+        assert_eq!(unneeded_at(&backups, 4), [&backups[1], &backups[2]]);
+    }
+
+    #[test]
+    fn a_backup_of_another_key_stays_until_own_ones_of_seven_days_have_followed() {
+        let backups: Vec<Backup> = (0..=7).rev().map(|day| backup(day * 24, &[(0, true)])).collect();
+        let own: Vec<&Backup> = backups.iter().collect();
+        assert_eq!(unneeded(&backups, &own[..6]), [] as [&Backup; 0]);
+        assert_eq!(unneeded(&backups, &own[..7]), [&backups[7]]);
     }
 }
