@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits::CHUNK_BYTES;
-use rustix::fs::{AtFlags, CWD};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 
 use super::eviction_order::Index;
 use super::file::{self, BlockTags};
@@ -45,6 +45,12 @@ pub(super) struct Folder {
 /// The space for `bytes` of content, in whole blocks of a file system.
 fn space(bytes: u64) -> u64 {
     file::length(bytes).next_multiple_of(4096)
+}
+
+/// Opens a file of the tier. Other users may be able to write to the folder, so a link of either kind is refused.
+fn open(path: &Path, flags: OFlags) -> io::Result<File> {
+    let file = File::from(rustix::fs::open(path, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?);
+    if file.metadata()?.nlink() > 1 { Err(io::Error::other("it is a hard link")) } else { Ok(file) }
 }
 
 impl Folder {
@@ -91,7 +97,7 @@ impl Folder {
         let mut blocks: Vec<_> =
             range.step_by(BLOCK_BYTES as usize).map(|at| pool.take(BLOCK_BYTES.min(size - at) as usize)).collect();
         move || {
-            tags.read(&File::open(path)?, size, &mut blocks)?;
+            tags.read(&open(&path, OFlags::RDONLY)?, size, &mut blocks)?;
             Ok(blocks.into_iter().map(|block| pool.share(block)).collect())
         }
     }
@@ -111,7 +117,7 @@ impl Folder {
         }
         found.sort_unstable();
         for (_, object, length) in found {
-            match File::open(self.path(&object)).and_then(|opened| file::written_chunks(&opened)) {
+            match open(&self.path(&object), OFlags::RDONLY).and_then(|opened| file::written_chunks(&opened)) {
                 Ok(chunks) if !chunks.is_empty() => {
                     let bytes = space(length.min(chunks.len() as u64 * CHUNK_BYTES));
                     self.index().add_found(object, chunks, bytes);
@@ -127,7 +133,7 @@ impl Folder {
             return Ok(());
         }
         let write = || {
-            let opened = File::options().create(true).truncate(false).write(true).open(self.path(&object))?;
+            let opened = open(&self.path(&object), OFlags::WRONLY | OFlags::CREATE)?;
             self.floor.admit(&opened, chunk.len() as u64)?;
             opened.set_len(file::length(size))?;
             let mut tags = self.tags(object.digest, index * CHUNK_BYTES);

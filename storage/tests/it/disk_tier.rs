@@ -145,3 +145,21 @@ async fn one_pass_over_a_huge_image_evicts_nothing_that_is_reused_but_new_favour
         assert_eq!(world.read(&store, &next).await, from_bucket);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_link_in_the_folder_changes_no_file_outside_of_it() {
+    let links: [fn(&Path, &Path) -> std::io::Result<()>; 2] =
+        [|from, to| std::os::unix::fs::symlink(from, to), |from, to| fs::hard_link(from, to)];
+    for link in links {
+        let world = World::new().await;
+        let store = world.start(100 * MIB, 0).await;
+        let sample = world.stored(1000, 1).await;
+        let outside = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&outside, "the secret key").unwrap();
+        let name = format!("sha256-{}.{}", sample.key.digest.hex(), sample.key.token.0);
+        link(outside.path(), &world.folder.path().join(name)).unwrap();
+        world.read(&store, &sample).await;
+        assert!(fs::read(&outside).unwrap() == b"the secret key");
+        assert!(world.files().is_empty(), "the link is removed");
+    }
+}
