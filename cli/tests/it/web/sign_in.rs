@@ -260,3 +260,21 @@ async fn the_link_of_the_command_line_signs_in_once_also_at_another_process() {
     assert_eq!(visitor.send(link, &[]).await.location, "/ui/");
     assert_eq!(visitor.send(link, &[]).await.headline(), "This link no longer signs in.");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_replaces_the_session_of_another_token_only_after_a_question() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let link_of = async |token: &str| {
+        let request = world.client.get(format!("{}/ui/sign-in/link", roadstead.url)).header("private-token", token);
+        request.send().await.unwrap().text().await.unwrap().trim_matches('"').to_owned()
+    };
+    let other = json!({ "name": "mallory", "role": "maintainer", "group_id": 1 });
+    let other = api(&world, &roadstead, Method::POST, "tokens", other).await;
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let open = async |link: String| Page::of(admin.request(Method::GET, &link).header("sec-fetch-site", "none")).await;
+
+    let question = open(link_of(other["token"].as_str().unwrap()).await).await;
+    assert!(question.html.contains("Sign in as mallory") && question.html.contains("ends your session as admin"));
+    assert_eq!(open(link_of(&world.admin_token()).await).await.location, "/ui/");
+}

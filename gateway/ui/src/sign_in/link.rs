@@ -15,7 +15,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
 use ring::digest::{SHA256, digest};
 use roadstead_api::endpoints::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
-use roadstead_api::v1;
+use roadstead_api::{Caller, v1};
 use roadstead_base::secrets::encryption::Purpose;
 use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
@@ -27,6 +27,7 @@ use crate::browser::Browser;
 use crate::cookie_encryption::{seal, unseal};
 use crate::error::{PageError, Result};
 use crate::layout;
+use crate::visit::Visit;
 
 const PATH: &str = "/ui/sign-in/once";
 const NO_WRITES: &str = "The link cannot be used while the metadata takes no writes. Sign in with a token.";
@@ -87,6 +88,8 @@ struct LinkPage<'a> {
     browser: &'a Browser,
     /// The name of the token.
     name: &'a str,
+    /// The name of the session that the link would replace.
+    replaced: Option<&'a str>,
     is_refused: bool,
 }
 
@@ -110,6 +113,7 @@ async fn open(
     Extension(backend): Extension<Backend>,
     Extension(browser): Extension<Arc<Browser>>,
     Extension(api): Extension<Api>,
+    visit: Option<Extension<Visit>>,
     method: Method,
 ) -> Result {
     let code = browser.query.text("code");
@@ -118,9 +122,15 @@ async fn open(
         None => None,
     };
     let name = sealed.as_ref().map_or("admin", |(caller, _)| &caller.name);
-    let page =
-        |is_refused| layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, name, is_refused });
-    if !is_intended(&method, &browser.headers) {
+    let is_other =
+        |current: &&Caller| sealed.as_ref().is_none_or(|(caller, _)| caller.identity() != current.identity());
+    let replaced = visit.as_ref().map(|visit| &visit.caller).filter(is_other).map(|caller| caller.name.as_str());
+    let page = |is_refused| {
+        layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, name, replaced, is_refused })
+    };
+    // The origin of a form was checked before.
+    let is_confirmed = method == Method::POST;
+    if !is_confirmed && (replaced.is_some() || !is_direct(&method, &browser.headers)) {
         return page(false);
     }
     let token = match &sealed {
@@ -138,11 +148,11 @@ async fn open(
     }
 }
 
-/// Whether the visitor opened the link from outside the browser, or confirmed it with the form, whose origin `serve` has
-/// checked. A link on another site, a preview and a prefetch neither sign in nor use the code up.
-fn is_intended(method: &Method, headers: &HeaderMap) -> bool {
-    let is_direct = headers.get("sec-fetch-site").is_some_and(|site| site == "none");
-    method == Method::POST || (method == Method::GET && is_direct && !headers.contains_key("sec-purpose"))
+/// Whether the visitor opened the link from outside the browser. A link on another site, a preview and a prefetch neither sign in
+/// nor use the code up.
+fn is_direct(method: &Method, headers: &HeaderMap) -> bool {
+    let is_from_outside = headers.get("sec-fetch-site").is_some_and(|site| site == "none");
+    method == Method::GET && is_from_outside && !headers.contains_key("sec-purpose")
 }
 
 #[cfg(test)]
