@@ -13,7 +13,7 @@ use roadstead_proto::configuration::secret::Secret;
 const PREFIX: &str = "ROADSTEAD_";
 
 /// The variables of Roadstead that contain a secret, and those with which it signs in to its bucket.
-const VARIABLES: [&str; 16] = [
+const VARIABLES: [&str; 17] = [
     "ROADSTEAD_TOKEN",
     "ROADSTEAD_ADMIN_TOKEN",
     "ROADSTEAD_SECRET_KEY",
@@ -30,6 +30,7 @@ const VARIABLES: [&str; 16] = [
     "AZURE_STORAGE_TOKEN",
     "GOOGLE_SERVICE_ACCOUNT",
     "GOOGLE_SERVICE_ACCOUNT_KEY",
+    "IDENTITY_HEADER",
 ];
 
 /// Their URLs may contain a password.

@@ -76,6 +76,11 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) upstream_ca: Option<PathBuf>,
 
+    /// Directory with the password files of upstreams. An admin can send any file below it to an upstream as its `auth_file`
+    /// [default: none, so that no file is read]
+    #[arg(long, value_name = "DIRECTORY", hide_short_help = true)]
+    pub(crate) auth_file_dir: Option<PathBuf>,
+
     /// Network in which upstreams may have addresses besides public ones, such as `10.0.0.0/8` or `192.168.1.7`. May be repeated.
     /// Also applies to redirects and token realms
     #[arg(long = "allow-upstream-network", value_name = "CIDR", value_delimiter = ',')]
@@ -200,6 +205,7 @@ impl Default for PullOptions {
             trusted_proxies: Vec::new(),
             anonymous_pull: None,
             upstream_ca: None,
+            auth_file_dir: None,
             allow_upstream_networks: Vec::new(),
             cache_validity: DurationText(limits::TAG_VALIDITY_DEFAULT),
             drain_delay: None,

@@ -56,6 +56,7 @@ pub(crate) fn config(settings: &Settings, directories: GatewayDirectories) -> Co
             smallest_range: Limits::default().smallest_range.filter(|_| options.parallel_ranges),
         },
         own_secrets: settings.own_secrets().into_iter().cloned().chain(own_secrets::of_environment()).collect(),
+        auth_file_dir: options.auth_file_dir.clone(),
         mirror_registry: settings.mirror_registry(),
         space: SpaceSettings {
             limit: storage_limit(settings, directories.blobs_dir),

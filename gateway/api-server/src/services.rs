@@ -67,6 +67,7 @@ pub struct RouterServices {
 /// For the handlers of registries, upstreams and their cache entries.
 pub struct SettingsServices {
     pub client: Arc<UpstreamClient>,
+    pub resolver: Arc<Resolver>,
     pub keyring: Arc<Keyring>,
     /// Refused as passwords of upstreams.
     pub own_secrets: Vec<Secret>,

@@ -49,6 +49,8 @@ pub struct Config {
     pub limits: Limits,
     /// Secrets of this process, such as the key of the bucket. The API refuses them as passwords of upstreams.
     pub own_secrets: Vec<Secret>,
+    /// The folder with the password files of upstreams. `None`: no file is read.
+    pub auth_file_dir: Option<PathBuf>,
     /// The registry for paths that name none: with Docker's mirrors, and containerd's `?ns=`.
     pub mirror_registry: Option<RegistryId>,
     /// Directory for spools that outgrow memory. The files in it have no name.
@@ -86,6 +88,7 @@ impl Config {
             oidc_client: None,
             limits: Limits::default(),
             own_secrets: Vec::new(),
+            auth_file_dir: None,
             mirror_registry: None,
             spool_dir: directory.join("spool"),
             audit_dir: directory.join("audit"),

@@ -72,8 +72,14 @@ pub enum ExchangeError {
     #[error(transparent)]
     Forbidden(#[from] ForbiddenAddress),
     /// No data arrived in time.
-    #[error("no data for {0:?}")]
-    Timeout(Duration),
+    #[error("{0}")]
+    Timeout(String),
+}
+
+impl ExchangeError {
+    pub fn timeout(waited: Duration) -> Self {
+        Self::Timeout(format!("no response within {:.1} s", waited.as_secs_f64()))
+    }
 }
 
 /// Sends HTTP requests. Production uses `ReqwestExchange`; a simulation has its own

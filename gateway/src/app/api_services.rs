@@ -56,6 +56,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         },
         settings: Arc::new(api::SettingsServices {
             client: Arc::clone(&client),
+            resolver: Arc::clone(&services.resolver),
             keyring: Arc::clone(&services.keyring),
             own_secrets: config.own_secrets.clone(),
             connection_tests: ConcurrencyLimits::new(

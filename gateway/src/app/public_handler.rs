@@ -11,11 +11,12 @@ use roadstead_api_server::Api;
 use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::headers::loop_detection::{self, ClusterNames, LoopDetected};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
-use roadstead_base::oci::pull_path::ApiBase;
+use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY};
 use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::shared_layers::SharedContent;
+use roadstead_proto::configuration::prefix::Prefix;
 
 use super::api_services::api_services;
 use super::fetch_services::FetchServices;
@@ -116,19 +117,24 @@ impl RequestHandler for PublicHandler {
 }
 
 impl PublicHandler {
-    /// The address by number of a request to `/PREFIX/v2`.
-    fn by_number(&self, uri: &Uri) -> Option<Uri> {
-        let (prefix, rest) = uri.path_and_query()?.as_str().strip_prefix('/')?.split_once('/')?;
-        let snapshots = &self.puller.authorizer.snapshots;
-        let registry = rest.starts_with("v2").then(|| snapshots.current().prefixes.get(prefix))??;
+    /// The address by number of a request to `/PREFIX/v2` or to its token endpoint, and the prefix.
+    fn by_number(&self, uri: &Uri) -> Option<(Uri, Prefix)> {
+        let target = uri.path_and_query()?.as_str().strip_prefix('/')?;
+        let (prefix, rest) = target.split_at(target.find('/')?);
+        if !rest.starts_with("/v2") && !rest.starts_with(TOKEN_PATH) {
+            return None;
+        }
+        let prefix: Prefix = prefix.parse().ok()?;
+        let registry = self.puller.authorizer.snapshots.current().prefixes.get(prefix.as_str()).unwrap_or(NO_REGISTRY);
         let mut parts = uri.clone().into_parts();
-        parts.path_and_query = format!("{}/{rest}", ApiBase(Some(registry))).try_into().ok();
-        Uri::from_parts(parts).ok()
+        parts.path_and_query = format!("{}{rest}", ApiBase(Some(registry))).try_into().ok();
+        Some((Uri::from_parts(parts).ok()?, prefix))
     }
 
     async fn route(&self, mut request: IncomingRequest) -> Response {
-        if let Some(uri) = self.by_number(&request.head.uri) {
+        if let Some((uri, prefix)) = self.by_number(&request.head.uri) {
             request.head.uri = uri;
+            request.head.extensions.insert(prefix);
         }
         match request.head.uri.path() {
             "/livez" | "/readyz" => self.probes.answer(request).await,

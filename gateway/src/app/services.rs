@@ -255,7 +255,12 @@ async fn fetch_services(
         count,
         config.timeouts,
         stagger(&config.gateway),
-        Passwords::new(Arc::clone(&components.identities), Arc::clone(&clock), is_own_secret),
+        Passwords::new(
+            Arc::clone(&components.identities),
+            Arc::clone(&clock),
+            config.auth_file_dir.clone(),
+            is_own_secret,
+        ),
     );
     let context = FetchServices {
         client: Arc::new(client),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use http::header::LOCATION;
+use http::header::{CACHE_CONTROL, LOCATION};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, Uri};
 use roadstead_access::authorization::{OngoingPermit, Permit};
@@ -91,7 +91,12 @@ impl BlobResponder<'_> {
             Selection::Parts(parts) => parts.clone(),
         };
         let (source, bytes) = ClientBody::open(self.blobs, &self.ongoing, source, ranges).await.map_err(failed)?;
+        // Only the end of a download waits for the digest check.
+        let is_unverified = !matches!(selection, Selection::Whole) && source.object().is_none();
         let mut response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
+        if is_unverified {
+            response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        }
         self.record_use(permit, digest, source.upstream);
         response.extensions_mut().insert(HasOwnBudget);
         Ok(PullResponse::new(accept_ranges(response), source.status, Some(source.upstream)))

@@ -13,8 +13,9 @@ use roadstead_access::authorization::{self, OngoingPermit, Permit, PermitError, 
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::metadata::snapshot::Snapshot;
-use roadstead_base::oci::pull_path::{ApiBase, RepositoryAddress};
+use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY, RepositoryAddress};
 use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::Reference;
 use roadstead_records::statistics::UsageLog;
@@ -23,7 +24,7 @@ use tracing::{debug, warn};
 use super::error::PullError;
 use super::request::RequestHead;
 use super::requests_per_client::{UnfinishedRequests, address_key};
-use super::route::{Operation, Pull};
+use super::route::{self, Operation, Pull, PullRequest};
 
 /// Decides who may pull what. See `roadstead_access::authorization` for the rules.
 pub(crate) struct PullAuthorizer {
@@ -54,7 +55,7 @@ impl PullAuthorizer {
                 let permit = self.permit(&snapshot, &principal, pull, head);
                 (Some(principal), permit)
             }
-            Err(failure) => (None, Err(self.authentication_error(failure, head, Some(&address_of(pull))))),
+            Err(failure) => (None, Err(self.authentication_error(failure, head))),
         };
         let (principal, permit) = match permit {
             Err(error) if error.is_about_credentials() => {
@@ -101,7 +102,7 @@ impl PullAuthorizer {
             Ok(_) => return Ok(()),
             Err(failure) => failure,
         };
-        Err(self.authentication_error(failure, head, None))
+        Err(self.authentication_error(failure, head))
     }
 
     async fn principal(
@@ -145,12 +146,7 @@ impl PullAuthorizer {
     }
 
     /// The error for a request whose authentication failed.
-    fn authentication_error(
-        &self,
-        failure: AuthenticationFailure,
-        head: &Parts,
-        address: Option<&RepositoryAddress>,
-    ) -> PullError {
+    fn authentication_error(&self, failure: AuthenticationFailure, head: &Parts) -> PullError {
         match failure {
             AuthenticationFailure::TooManyRequests => PullError::TooManyRequests,
             AuthenticationFailure::Disconnected => PullError::Disconnected,
@@ -158,9 +154,9 @@ impl PullAuthorizer {
             AuthenticationFailure::SignIn(reason) => {
                 // Each API issues its own tokens. Below the API of a registry, names without a registry belong to that
                 // registry.
-                let (base, _) = ApiBase::split(head.uri.path());
+                let (base, address) = as_written(head);
                 let api = format!("{}{base}", self.public_url.of(head));
-                PullError::SignIn { reason, challenge: challenge::bearer(&api, reason, address) }
+                PullError::SignIn { reason, challenge: challenge::bearer(&api, reason, address.as_ref()) }
             }
         }
     }
@@ -180,7 +176,7 @@ impl PullAuthorizer {
         pull: &Pull,
         head: &Parts,
     ) -> Result<Permit, PullError> {
-        let registry = pull.registry.or(self.mirror_registry).ok_or(PullError::NoRegistry)?;
+        let registry = pull.registry.or(self.mirror_registry).unwrap_or(NO_REGISTRY);
         let mut namespace = pull.namespace.as_ref();
         if namespace.is_some()
             && let Some(view) = pull.registry.and_then(|id| snapshot.registries.get(&id))
@@ -220,7 +216,7 @@ impl PullAuthorizer {
             Ok(permit) if covers(principal, pull) => return Ok(permit),
             Ok(_) | Err(PermitError::Rule(_)) => ChallengeReason::InsufficientScope,
         };
-        Err(self.authentication_error(AuthenticationFailure::SignIn(reason), head, Some(&address_of(pull))))
+        Err(self.authentication_error(AuthenticationFailure::SignIn(reason), head))
     }
 }
 
@@ -244,9 +240,18 @@ fn covers(principal: &Principal, pull: &Pull) -> bool {
     }
 }
 
-fn address_of(pull: &Pull) -> RepositoryAddress {
-    RepositoryAddress {
-        registry: pull.registry,
-        repository: pull.with_host.as_ref().unwrap_or(&pull.repository).clone(),
-    }
+/// The base of the API and the repository, as the client has written them. The number of a registry would show that its prefix exists.
+fn as_written(head: &Parts) -> (String, Option<RepositoryAddress>) {
+    let prefix = head.extensions.get::<Prefix>();
+    let address = match route::parse(&head.method, head.uri.path(), None) {
+        Ok(PullRequest::Pull(Pull { registry, repository, .. })) => {
+            Some(RepositoryAddress { registry: registry.filter(|_| prefix.is_none()), repository })
+        }
+        _ => None,
+    };
+    let base = match prefix {
+        Some(prefix) => format!("/{}", prefix.as_str()),
+        None => ApiBase::split(head.uri.path()).0.to_string(),
+    };
+    (base, address)
 }

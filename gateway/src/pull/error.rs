@@ -43,8 +43,6 @@ pub(super) enum PullError {
     /// The token may have been revoked: the metadata has been unreachable for too long.
     Disconnected,
     UnknownRegistry,
-    /// The path names no registry, and no mirror registry is configured.
-    NoRegistry,
     /// No upstream serves the host in the name.
     UnknownHost(Namespace, RegistryId),
     /// The same for `ns`.
@@ -255,10 +253,6 @@ fn describe(error: &PullError) -> ErrorResponse {
             "the virtual registry does not exist, or belongs to another group than the token: check its prefix with \
              `roadstead registry list`, or the setting mirror_registry for names without a prefix",
         ),
-        PullError::NoRegistry => name_unknown(
-            "the image name contains no virtual registry: pull <host>/<prefix>/<image> with a prefix of \
-             `roadstead registry list`, or ask the operator to set mirror_registry for names without one",
-        ),
         PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry.0)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
             "{UNKNOWN_NAMESPACE}{namespace} (parameter ns): add an upstream with its address, or mark a mirror of it \
@@ -407,7 +401,7 @@ mod tests {
         for (fault, status, retry) in [
             (limited, 429, "17"),
             (bad, 502, "5"),
-            (UpstreamFault::Timeout(Duration::from_secs(1)), 504, "5"),
+            (UpstreamFault::timeout(Duration::from_secs(1)), 504, "5"),
             (UpstreamFault::Connection("to 10.0.0.1 refused".into()), 502, "5"),
             (UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED), 502, "5"),
         ] {

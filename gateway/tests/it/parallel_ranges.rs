@@ -100,6 +100,7 @@ async fn the_end_of_a_layer_is_passed_through_while_the_download_is_far_from_it(
     let answer = world.request(Method::GET, &blob("a", layer.digest()), &[("range", "bytes=-47")]).await;
     assert_eq!(answer.body, layer.content().read(layer.size() - 47, 47));
     assert!(world.upstream().counters().bytes_of(layer.digest()) < 100);
+    assert_eq!(answer.header("cache-control"), "no-store");
 }
 
 #[tokio::test]

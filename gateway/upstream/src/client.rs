@@ -17,7 +17,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{SourceId, UpstreamUrl};
 use roadstead_proto::error::ErrorCode;
-use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::fleet::{SourceFailure, SourceStatus};
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::{Monotonic, Timestamp};
@@ -28,12 +28,13 @@ use url::Url;
 use crate::authentication::bearer_token::{Authorization, UpstreamTokens};
 use crate::authentication::challenge::SentChallenge;
 use crate::authentication::refused_password_backoff::{CredentialGuard, RefusedCredentials, UpstreamAccount};
-use crate::error::{UpstreamFault, transport_fault};
+use crate::error::UpstreamFault;
 use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
 use crate::passwords::Passwords;
 use crate::requests::concurrency_limits::request_slots;
 use crate::requests::deadline::Deadline;
+use crate::requests::named_host;
 use crate::requests::statistics::{RequestCounter, StatisticsSink};
 
 /// How long a source gets no ranges after it has ignored or refused one, or has damaged a layer.
@@ -181,8 +182,8 @@ impl UpstreamClient {
 
     /// How long a tag that was confirmed at `checked_at` counts as fresh: its upstream's validity, stretched as the
     /// rate budget shrinks.
-    pub fn validity(&self, view: &UpstreamView, checked_at: Timestamp, now: Timestamp) -> Duration {
-        self.stretched(view, view.upstream.settings.validity, checked_at, now)
+    pub fn validity(&self, view: &UpstreamView, tag: &Tag, checked_at: Timestamp, now: Timestamp) -> Duration {
+        self.stretched(view, view.upstream.settings.lifetime(tag).0, checked_at, now)
     }
 
     /// The interval after `since` until an upstream is asked again, stretched in the same way.
@@ -275,7 +276,8 @@ impl UpstreamClient {
         let ca = view.upstream.settings.ca.clone();
         let request =
             HttpRequest { method, url: url.clone(), headers, body: None, timeout, bulk, referred_by, group, ca };
-        self.exchange.send(request).await.map_err(transport_fault)
+        deadline.waits_for(url);
+        named_host::send(&*self.exchange, request).await
     }
 }
 

@@ -70,7 +70,7 @@ pub enum UpstreamFault {
     ForbiddenAddress(String),
     /// No response in time.
     #[error("it gives no answer; {SEE_LOG}")]
-    Timeout(Duration),
+    Timeout(String),
     /// 429.
     #[error("responded with 429 Too Many Requests")]
     RateLimited {
@@ -96,10 +96,10 @@ pub enum UpstreamFault {
     /// The token realm is on a host that must not get the credentials.
     #[error("its token endpoint {FOREIGN_REALM}; the gateway's log has the host")]
     ForeignRealm(String),
-    /// The target of a redirect did not have the content: the link expired, or the target has a defect. The registry
-    /// itself has just confirmed that it has the content.
+    /// The target of a redirect did not have the content: the link expired, or a firewall answers for the target, whose
+    /// host is the second field. The registry itself has just confirmed that it has the content.
     #[error("the redirect target responded with {0}")]
-    RedirectTarget(StatusCode),
+    RedirectTarget(StatusCode, String),
     /// A redirect that the gateway does not follow.
     #[error("its redirect was not followed; {SEE_LOG}")]
     Redirect(String),
@@ -141,6 +141,10 @@ fn after_pause(fault: &UpstreamFault) -> String {
 }
 
 impl UpstreamFault {
+    pub fn timeout(waited: Duration) -> Self {
+        transport_fault(ExchangeError::timeout(waited))
+    }
+
     pub(super) fn of_status(status: StatusCode, retry_after: Option<Duration>) -> Self {
         match status {
             StatusCode::TOO_MANY_REQUESTS => Self::RateLimited { retry_after },
@@ -167,7 +171,7 @@ impl UpstreamFault {
             | Self::CredentialsSealed(_)
             | Self::NotRenewed(_)
             | Self::ForeignRealm(_)
-            | Self::RedirectTarget(_)
+            | Self::RedirectTarget(..)
             | Self::Redirect(_)
             | Self::Full(_)
             | Self::QueueFull
@@ -210,8 +214,8 @@ impl UpstreamFault {
     pub fn detail(&self) -> String {
         match self {
             Self::Connection(cause) => format!("connection failed: {cause}"),
-            Self::ForbiddenAddress(cause) => cause.clone(),
-            Self::Timeout(waited) => format!("no response within {:.1} s", waited.as_secs_f64()),
+            Self::ForbiddenAddress(cause) | Self::Timeout(cause) => cause.clone(),
+            Self::RedirectTarget(status, host) => format!("the redirect target responded with {status} (host {host})"),
             Self::CredentialsSealed(cause) => format!("the stored credentials cannot be decrypted: {cause}"),
             Self::ForeignRealm(host) => format!("the token endpoint at {host} {FOREIGN_REALM}"),
             Self::Redirect(cause) => format!("redirect not followed: {cause}"),
@@ -224,7 +228,6 @@ impl UpstreamFault {
             Self::RateLimited { .. }
             | Self::Status { .. }
             | Self::CredentialsRefused(_)
-            | Self::RedirectTarget(_)
             | Self::Full(_)
             | Self::QueueFull
             | Self::NotRenewed(_)
@@ -295,7 +298,7 @@ impl UpstreamFault {
             Self::CredentialsSealed(_) => "credentials_sealed",
             Self::NotRenewed(_) => "credentials_not_renewed",
             Self::ForeignRealm(_) => "foreign_realm",
-            Self::RedirectTarget(_) => "redirect_target",
+            Self::RedirectTarget(..) => "redirect_target",
             Self::Redirect(_) => "redirect",
             Self::BadAnswer(_) => "bad_answer",
             Self::Damaged(_) => "damaged",
@@ -335,7 +338,7 @@ pub fn transport_fault(error: ExchangeError) -> UpstreamFault {
     match error {
         ExchangeError::Connection(reason) => UpstreamFault::Connection(reason),
         ExchangeError::Forbidden(reason) => UpstreamFault::ForbiddenAddress(reason.to_string()),
-        ExchangeError::Timeout(timeout) => UpstreamFault::Timeout(timeout),
+        ExchangeError::Timeout(reason) => UpstreamFault::Timeout(reason),
     }
 }
 
@@ -381,7 +384,7 @@ mod tests {
     #[test]
     fn a_closed_port_looks_like_an_open_one_and_like_an_unknown_host() {
         let closed = UpstreamFault::Connection("connection refused".to_owned());
-        let silent = UpstreamFault::Timeout(Duration::from_secs(1));
+        let silent = UpstreamFault::timeout(Duration::from_secs(1));
         let forbidden = UpstreamFault::ForbiddenAddress("10.0.0.1 is closed to upstreams".to_owned());
         assert_eq!((closed.to_string(), closed.to_string()), (silent.to_string(), forbidden.to_string()));
         assert_eq!(closed.reason(), forbidden.reason());

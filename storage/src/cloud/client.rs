@@ -135,7 +135,7 @@ fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<Amazon
         Some(S3Credentials { access_key_id, secret_access_key }) => {
             AmazonS3Builder::new().with_access_key_id(access_key_id).with_secret_access_key(secret_access_key.expose())
         }
-        None => AmazonS3Builder::from_env(),
+        None => super::aws_from_environment(),
     };
     builder = builder
         .with_bucket_name(bucket)

@@ -2,6 +2,7 @@
 
 use roadstead_https::plain_error;
 
+use crate::cloud::hop_limit_advice;
 use crate::error::{BodyError, Cause, with_causes};
 
 pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
@@ -58,6 +59,8 @@ fn advice_for_text(text: &str) -> Option<&'static str> {
         advice_for_code("PermanentRedirect")
     } else if text.contains("invalid peer certificate: UnknownIssuer") {
         Some("set ca in the settings of the bucket")
+    } else if let Some(advice) = hop_limit_advice(text) {
+        Some(advice)
     } else if text.contains("169.254.169.254") {
         Some("no credentials were found: set them in the configuration, or run on an instance that provides them")
     } else if text.contains("dns error") || text.contains("Connection refused") {
@@ -85,6 +88,13 @@ mod tests {
             text_of(response),
             "PUT http://host/b/x: 403 Forbidden: InvalidAccessKeyId: No such key (the store does not know this access key id: correct it)"
         );
+    }
+
+    #[test]
+    fn a_silent_metadata_service_is_explained_by_the_hop_limit() {
+        let source = "Error performing PUT http://169.254.169.254/latest/api/token in 5s - timed out".into();
+        let text = plain_cause(&object_store::Error::Generic { store: "S3", source }).to_string();
+        assert!(text.contains("hop limit of 2"), "{text}");
     }
 
     #[test]

@@ -141,7 +141,7 @@ impl HttpExchange for Registries {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let head = request_head(&request);
         let response = tokio::time::timeout(request.timeout, self.0.answer(&head)).await;
-        received(response.map_err(|_| ExchangeError::Timeout(request.timeout))?)
+        received(response.map_err(|_| ExchangeError::timeout(request.timeout))?)
     }
 
     async fn check_address(&self, _: &UpstreamUrl) -> Result<(), ForbiddenAddress> {

@@ -136,7 +136,7 @@ pub(crate) fn received(response: Option<StreamedResponse>) -> Result<HttpRespons
     let body = stream::unfold(body, async |mut body| {
         let chunk = match tokio::time::timeout(IDLE_TIMEOUT, body.next()).await {
             Ok(chunk) => chunk?.map_err(|error| ExchangeError::Connection(error.to_string())),
-            Err(_) => Err(ExchangeError::Timeout(IDLE_TIMEOUT)),
+            Err(_) => Err(ExchangeError::timeout(IDLE_TIMEOUT)),
         };
         Some((chunk, body))
     });

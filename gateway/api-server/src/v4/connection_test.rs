@@ -4,17 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_api::{ConnectionDetails, ConnectionTest, ConnectionTestFields, check_auth, v4};
+use roadstead_api::{ConnectionDetails, ConnectionTest, ConnectionTestFields, LAYERS_BLOCKED, check_auth, v4};
 use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_base::oci::manifest;
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::metadata::query::EntryQuery;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::authentication::refused_password_backoff::UNSAVED_UPSTREAM;
 use roadstead_upstream::error::{UpstreamFault, is_unresolvable_or_forbidden};
-use roadstead_upstream::requests::connection_test;
+use roadstead_upstream::requests::connection_test::{self, FailedHost, TestFailure};
 use roadstead_upstream::transport::private_addresses::{NetworkReach, on_behalf_of};
 use tracing::info;
 use url::Host;
@@ -41,11 +45,21 @@ const NOWHERE: &str = "Connection failed: the host is unknown, or at an address 
 /// The same text for every failure that is not an answer of a web server, see [`is_answer`].
 const NO_REGISTRY: &str = "Connection timeout: no registry answers there; the gateway's log has the cause";
 
-fn test_result(tested: &Result<(), UpstreamFault>) -> ConnectionTest {
-    match tested {
-        Ok(()) => ConnectionTest { success: true, result: None, details: None },
-        Err(fault) => failed(&described(fault)),
-    }
+/// How many of the newest cached manifests are read to find a layer. Some are indexes and signatures.
+const MANIFESTS_FOR_A_LAYER: usize = 20;
+
+fn test_result<T>(tested: &Result<T, TestFailure>) -> ConnectionTest {
+    let Err(TestFailure { fault, at }) = tested else {
+        return ConnectionTest { success: true, result: None, details: None };
+    };
+    let cause = described(fault);
+    failed(&match at {
+        FailedHost::Layers(host) => {
+            format!("{LAYERS_BLOCKED} {host}, which the firewall or proxy has to allow: {cause}")
+        }
+        FailedHost::SignIn(host) if !is_answer(fault) && !cause.contains(host) => format!("{cause} (host {host})"),
+        FailedHost::SignIn(_) | FailedHost::Registry => cause,
+    })
 }
 
 fn failed(reason: &str) -> ConnectionTest {
@@ -60,7 +74,7 @@ fn described(fault: &UpstreamFault) -> String {
         }
         UpstreamFault::Status { status, .. }
         | UpstreamFault::CredentialsRefused(status)
-        | UpstreamFault::RedirectTarget(status) => written(*status),
+        | UpstreamFault::RedirectTarget(status, _) => written(*status),
         UpstreamFault::RateLimited { .. } => written(StatusCode::TOO_MANY_REQUESTS),
         UpstreamFault::Timeout(_) => "Connection timeout".to_owned(),
         UpstreamFault::Connection(why) => format!("Connection failed: {why}"),
@@ -83,7 +97,7 @@ fn is_answer(fault: &UpstreamFault) -> bool {
             | UpstreamFault::CredentialsRefused(_)
             | UpstreamFault::CredentialsSealed(_)
             | UpstreamFault::NotRenewed(_)
-            | UpstreamFault::RedirectTarget(_)
+            | UpstreamFault::RedirectTarget(..)
     )
 }
 
@@ -194,26 +208,49 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
     result
 }
 
+/// The largest layer of the image that an upstream has delivered last. Some registries redirect only large blobs.
+async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(RepositoryName, Digest)> {
+    let view = call.common.snapshots.current().upstream(upstream)?;
+    let search = Some("/manifests/sha256:".to_owned());
+    let query =
+        EntryQuery { upstream, repository: None, search, reserved: false, page: 1, per_page: MANIFESTS_FOR_A_LAYER };
+    for cached in call.common.entries(&query).await.ok()?.entries {
+        let repository = cached.entry.repository;
+        let Some(stored) = call.services.resolver.stored_manifest(&view, &repository, &cached.digest).await else {
+            continue;
+        };
+        if let Some(layer) = manifest::remote_blobs(&stored.bytes).into_iter().max_by_key(|blob| blob.size) {
+            return Some((repository, layer.digest));
+        }
+    }
+    None
+}
+
 /// Also returns whether the result shows more than other callers would see.
 async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -> (ConnectionTest, bool) {
     let client = &call.services.client;
     let hides_ports = call.caller.role != Role::Admin
         && on_behalf_of(Some(call.caller.group), client.reveals_network(&view.upstream.settings.url)).await;
+    let layer = known_layer(call, view.upstream.id).await;
     let deadline = connection_test::deadline(client, call.caller.group);
     let reach =
         if hides_ports || call.caller.role == Role::Admin { NetworkReach::Opened } else { NetworkReach::public() };
     // Enforced during the test, because a name that was public a moment ago may now resolve to an internal address.
-    let tested = reach.clone().limit(connection_test::run(client, view, &deadline)).await;
+    let mut tested = reach.clone().limit(connection_test::run(client, view, layer.as_ref(), &deadline)).await;
+    if hides_ports && let Ok(Some(host)) | Err(TestFailure { at: FailedHost::Layers(host), .. }) = &mut tested {
+        *host = "an internal host".to_owned();
+    }
     let mut result = test_result(&tested);
-    if with_details && matches!(tested, Ok(()) | Err(UpstreamFault::CredentialsRefused(_))) {
+    if with_details && matches!(tested, Ok(_) | Err(TestFailure { fault: UpstreamFault::CredentialsRefused(_), .. })) {
         let probe = reach.limit(connection_test::probe(client, view, &deadline)).await;
         result.details = probe.map(|probe| ConnectionDetails {
             address: probe.address.filter(|_| !hides_ports).map(|address| address.to_string()),
             response_ms: u64::try_from(probe.response_time.as_millis()).unwrap_or(u64::MAX),
             certificate_expires_at: probe.certificate_expires_at.map(Into::into),
+            layer_host: tested.as_ref().ok().cloned().flatten(),
         });
     }
-    let Err(fault) = &tested else { return (result, false) };
+    let Err(TestFailure { fault, .. }) = &tested else { return (result, false) };
     // The operator needs the exact cause, which the caller must not learn.
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
     if !hides_ports || is_answer(fault) {
@@ -240,10 +277,10 @@ mod tests {
             (status(StatusCode::UNAUTHORIZED), "Error: 401 - Unauthorized"),
             (UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN), "Error: 403 - Forbidden"),
             (status(StatusCode::SERVICE_UNAVAILABLE), "Error: 503 - Service Unavailable"),
-            (UpstreamFault::Timeout(Duration::from_secs(1)), "Error: Connection timeout"),
+            (UpstreamFault::timeout(Duration::from_secs(1)), "Error: Connection timeout"),
         ] {
             let expected = ConnectionTest { success: false, result: Some(expected.to_owned()), details: None };
-            assert_eq!(test_result(&Err(fault)), expected);
+            assert_eq!(test_result::<()>(&Err(TestFailure { fault, at: FailedHost::Registry })), expected);
         }
         assert_eq!(serde_json::to_string(&test_result(&Ok(()))).unwrap(), r#"{"success":true}"#);
     }

@@ -16,6 +16,9 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::Namespace;
 
+/// Stands for a prefix that does not exist, so that its requests are answered like those for a registry of another group.
+pub const NO_REGISTRY: RegistryId = RegistryId(u64::MAX);
+
 /// The text is not a valid registry id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NoRegistryId;

@@ -46,6 +46,11 @@ pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
     })
 }
 
+/// The host is a detail, because it may be an internal one.
+pub fn redirected(upstream: &str) -> Step {
+    Step::new(format!("Upstream `{upstream}` redirects to another host."))
+}
+
 pub fn replaced(requested: &str, replacement: &str, rule: usize) -> Step {
     Step::new(format!("Rule {rule} of the registry replaces {requested} with {replacement}."))
 }

@@ -118,7 +118,7 @@ impl BlobSource {
         let state = tokio::time::timeout(timeout, download.answered()).await;
         let size = match (state, target.size) {
             (Err(_), Some(promised)) => Some(promised),
-            (Err(_), None) => return Err(upstream_fault(&target.view, UpstreamFault::Timeout(timeout))),
+            (Err(_), None) => return Err(upstream_fault(&target.view, UpstreamFault::timeout(timeout))),
             // A manifest may state a wrong size, so the upstream's size and the digest take precedence. If the upstream
             // states no size, the manifest's size tells an HTTP/1.0 client where the body ends.
             (Ok(DownloadState::Receiving { size }), promised) => size.or(promised),
@@ -170,7 +170,7 @@ impl BlobSource {
     }
 
     /// The stored object, if the bytes come from one.
-    pub(super) fn object(&self) -> Option<ObjectKey> {
+    pub fn object(&self) -> Option<ObjectKey> {
         match &self.origin {
             ByteOrigin::Stored(location, _) => Some(location.key),
             ByteOrigin::Download(..) => None,

@@ -162,7 +162,7 @@ impl ListCache {
                     Err(_) => FetchError::Abandoned,
                 },
                 () = tokio::time::sleep(limits::UPSTREAM_STALE_DEADLINE), if stale().is_some() => {
-                    let error = upstream_fault(view, UpstreamFault::Timeout(limits::UPSTREAM_STALE_DEADLINE));
+                    let error = upstream_fault(view, UpstreamFault::timeout(limits::UPSTREAM_STALE_DEADLINE));
                     self.failures.insert(key.clone(), error.clone(), limits::FAULT_TTL);
                     error
                 }

@@ -16,7 +16,6 @@ use roadstead_proto::cache::entry::{Absence, Freshness, TagEntry};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::upstream::OnNotFound;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::UpstreamClient;
 
@@ -61,7 +60,7 @@ impl CachedCopy {
 
     /// The same if no upstream has confirmed it, for this reason.
     pub(super) fn stale(self, tag: &Tag, reason: &'static str, now: Timestamp) -> Resolved {
-        let by = self.age(now).saturating_sub(lifetime(&self.view, tag).0);
+        let by = self.age(now).saturating_sub(self.view.upstream.settings.lifetime(tag).0);
         self.resolved(CacheStatus::Stale { reason, by }, now)
     }
 }
@@ -71,19 +70,9 @@ pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> 
     view.other_group.is_none().then_some(age)
 }
 
-/// The validity of a tag, and how long after it a copy is served while the upstream fails. Signatures are added and withdrawn at
-/// any time, and are needed for as long as their image is served by digest.
-fn lifetime(view: &UpstreamView, tag: &Tag) -> (Duration, Duration) {
-    let settings = &view.upstream.settings;
-    match tag.subject() {
-        Some(_) => (limits::LIST_VALIDITY, Duration::MAX),
-        None => (settings.validity, settings.stale_if_error),
-    }
-}
-
 /// Whether an entry may be served at least while its upstream fails.
 pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
-    let (validity, stale_if_error) = lifetime(view, tag);
+    let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
     let keeps_deleted = view.upstream.settings.on_not_found == OnNotFound::Stale && tag.subject().is_none();
     entry.upstream_epoch == view.upstream.epoch
         && entry.freshness(now, validity, stale_if_error) != Freshness::Expired
@@ -209,7 +198,7 @@ impl CachedCopies {
         let mut oldest = Duration::ZERO;
         let mut is_recheck_due = false;
         for (view, answers) in permit.registry().upstreams.iter().zip(answers) {
-            let validity = view.upstream.settings.validity;
+            let (validity, _) = view.upstream.settings.lifetime(tag);
             if let Some(absence) = absence(permit, view, &answers) {
                 let age = now.age_of(absence.asked_at)?;
                 oldest = oldest.max(age);
@@ -219,8 +208,9 @@ impl CachedCopies {
             let entry = answers.entry?;
             let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
             // Pulls through another registry keep the entry fresh, but do not ask the higher upstreams of this one.
-            let were_asked =
-                oldest < validity || validity.is_zero() || oldest < self.client.validity(view, entry.checked_at, now);
+            let were_asked = oldest < validity
+                || validity.is_zero()
+                || oldest < self.client.validity(view, tag, entry.checked_at, now);
             return were_asked.then_some(FreshEntry {
                 view,
                 entry,
@@ -258,11 +248,11 @@ impl CachedCopies {
         if entry.gone_since.is_some() {
             return None;
         }
-        let (validity, stale_if_error) = lifetime(view, tag);
+        let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
         match entry.freshness(now, validity, stale_if_error) {
             Freshness::Fresh => Some(CacheStatus::Hit),
             Freshness::Stale => {
-                let stretched = self.client.stretched(view, validity, entry.checked_at, now);
+                let stretched = self.client.validity(view, tag, entry.checked_at, now);
                 (now.age_of(entry.checked_at)? < stretched).then_some(CacheStatus::Stretched)
             }
             Freshness::Expired => None,

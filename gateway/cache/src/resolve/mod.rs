@@ -31,8 +31,9 @@ use roadstead_base::metrics::TagMetrics;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
+use roadstead_proto::metadata::query::Consistency;
 use tokio_util::task::TaskTracker;
 
 use crate::fetch::manifests::{Manifest, Manifests};
@@ -158,6 +159,18 @@ impl Resolver {
         digest: &Digest,
     ) -> Option<Manifest> {
         self.tags.copies.manifests.cached(permit, view, digest).await
+    }
+
+    /// A manifest that is stored in this region, for a caller that has checked its access to the upstream.
+    pub async fn stored_manifest(
+        &self,
+        view: &Arc<UpstreamView>,
+        repository: &RepositoryName,
+        digest: &Digest,
+    ) -> Option<Manifest> {
+        let CachedCopies { metadata, manifests, .. } = &*self.tags.copies;
+        let content = metadata.look_up_at(view, repository, digest, Consistency::Local).await.ok()??;
+        manifests.load(view, repository, digest, &content).await
     }
 
     /// Predicts a pull of a tag.

@@ -76,14 +76,14 @@ impl RefreshAhead {
         entry: &TagEntry,
         now: Timestamp,
     ) {
-        let configured = view.upstream.settings.validity;
+        let (configured, _) = view.upstream.settings.lifetime(tag);
         let age = now.since(entry.checked_at);
         // Nearly every pull returns here. So does a pull of a tag whose validity was extended because the rate budget
         // is low: a refresh would use more of the budget.
         if configured.is_zero() || age < due_from(configured, 0) || age >= configured {
             return;
         }
-        let validity = self.client.validity(view, entry.checked_at, now);
+        let validity = self.client.validity(view, tag, entry.checked_at, now);
         let gateway = &self.session.gateway().0;
         let name = &entry_of(view, permit.repository(), Reference::Tag(tag.clone()));
         let was_tried = self.refreshed.get(name).is_some_and(|confirmed| confirmed == entry.checked_at);

@@ -179,7 +179,7 @@ impl TagResolver {
             }
             self.slow_lookups.insert(key, (), limits::FAULT_TTL);
         }
-        UpstreamFault::Timeout(self.stale_timeout).reason()
+        UpstreamFault::timeout(self.stale_timeout).reason()
     }
 
     /// Takes the steps of a pull, and stops before the first request to an upstream.

@@ -325,3 +325,46 @@ async fn a_login_token_is_a_password_for_pulls_until_its_hour_has_passed() {
     let is_refused = async || login(&world, created["token"].as_str(), "").await.status() == 401;
     eventually("the login token is refused with the token that it was created by", is_refused).await;
 }
+
+#[tokio::test]
+async fn a_client_without_a_token_cannot_tell_whether_a_prefix_exists() {
+    let (mut world, _) = closed().await;
+    for mirror in [Some(RegistryId(1)), None] {
+        world.mirror = mirror;
+        world.restart().await;
+        for path in ["v2/PREFIX/a/b/manifests/x", "v2/PREFIX/a/b/tags/list", "PREFIX/v2/", "PREFIX/v2/a/b/manifests/x"]
+        {
+            let mut seen = Vec::new();
+            for prefix in ["all", "kingfisher"] {
+                let answer = world.get_url(&format!("{}/{}", world.base(), path.replace("PREFIX", prefix))).await;
+                seen.push((
+                    answer.status,
+                    answer.header("www-authenticate").replace(prefix, "PREFIX"),
+                    answer.message(),
+                ));
+            }
+            assert_eq!(seen[0], seen[1], "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_challenge_for_a_prefix_leads_to_a_token_for_its_registry() {
+    let (mut world, image) = closed().await;
+    world.mirror = None;
+    world.restart().await;
+    token(&world, 1, "rst_ci").await;
+    for path in ["v2/all/a/b/manifests/x", "all/v2/a/b/manifests/x"] {
+        let url = format!("{}/{path}", world.base());
+        let refused = world.get_url(&url).await;
+        let [_, realm, _, _, _, scope, _] = refused.header("www-authenticate").split('"').collect::<Vec<_>>()[..]
+        else {
+            panic!("{refused:?}")
+        };
+        let password = [("authorization", "Bearer rst_ci")];
+        let issued = world.request_url(Method::GET, &format!("{realm}?scope={scope}"), &password).await;
+        let issued: Value = serde_json::from_slice(&issued.body).unwrap();
+        let bearer = format!("Bearer {}", issued["token"].as_str().unwrap());
+        assert_eq!(world.request_url(Method::GET, &url, &[("authorization", &bearer)]).await.digest(), image.digest());
+    }
+}

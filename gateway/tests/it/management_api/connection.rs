@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 use super::{ManagementWorld, of_group, v4};
-use crate::support::world::{World, eventually, manifest};
+use crate::support::world::{World, blob, eventually, manifest};
 
 /// An upstream that issues tokens to one account only.
 fn by_token() -> registry::Config {
@@ -296,4 +296,42 @@ async fn the_audit_log_does_not_show_what_only_an_admin_learns_from_a_test() {
     crate::support::world::eventually("the test is in the audit log", async || recorded().await.contains("Error:"))
         .await;
     assert!(!recorded().await.contains("Connection failed"));
+}
+
+#[tokio::test]
+async fn a_blocked_host_of_the_layers_is_named_by_the_test_and_by_the_story_of_a_pull() {
+    let timeouts = Timeouts { answer: Duration::from_secs(2), ..Timeouts::default() };
+    let office =
+        ManagementWorld::over(World::start().await.with_timeouts(timeouts, Duration::from_secs(20)).await).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let filter = registry::Upstream::start(registry::Config::default()).await.unwrap();
+    filter.set_faults([Fault::bare_status(403, "blocked by policy")]);
+    let hosts = ["127.0.0.1:1", "10.1.2.3", &silent.local_addr().unwrap().to_string(), &filter.addr().to_string()]
+        .map(str::to_owned);
+    for (seed, host) in (1..).zip(hosts) {
+        let image = Image::builder(seed).layers(&[1000]).build();
+        let name = format!("app{seed}");
+        office.world.upstream().push(&name, "1", &image);
+        let location = format!("http://{host}{{target}}?signature=secret");
+        office
+            .world
+            .upstream()
+            .set_faults([Fault::new(Effect::RedirectTo { location, status: 307 }).on(Kind::BlobGet)]);
+        office.world.clock.advance(Duration::from_secs(10));
+        office.world.get(&manifest(&name, "1")).await;
+        office.world.settle(image.digest()).await;
+        let pull = office.world.get(&blob(&name, image.layers()[0].digest())).await;
+
+        let tested = office.admin().post(&v4("upstreams/1/test"), json!({})).await.body.to_string();
+        assert!(tested.contains(&host) && tested.contains("layers") && !tested.contains("secret"), "{tested}");
+        let why = format!("/api/v1/why?text={}", pull.header("x-request-id"));
+        eventually("the story names the host", async || {
+            office.admin().get(&why).await.body.to_string().contains(&host)
+        })
+        .await;
+    }
+
+    office.world.upstream().set_faults([]);
+    let tested = office.admin().post(&v4("upstreams/1/test"), json!({ "details": true })).await.body;
+    assert_eq!(tested["details"]["layer_host"], office.world.upstream().addr().to_string());
 }

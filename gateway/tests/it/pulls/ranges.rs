@@ -80,3 +80,21 @@ async fn a_range_of_a_download_without_a_length_is_served() {
     assert!(part.body == layer.content().read(1000, 1000));
     world.upstream().release();
 }
+
+#[tokio::test]
+async fn a_range_may_be_cached_only_after_its_blob_is_verified() {
+    let world = World::start().await;
+    let image = Image::builder(1).layers(&[3_000_000]).build();
+    world.upstream().push("a", "x", &image);
+    world.upstream().set_faults([Fault::new(Effect::Hang { after: 2_000_000 }).on(Kind::BlobGet)]);
+    let layer = image.layers()[0].digest();
+    let cache_control = async |range| {
+        world.request(Method::GET, &blob("a", layer), &[("range", range)]).await.header("cache-control").to_owned()
+    };
+    for range in ["bytes=0-9", "bytes=0-9,500-599"] {
+        assert_eq!(cache_control(range).await, "no-store", "{range}");
+    }
+    world.upstream().release();
+    world.settle(layer).await;
+    assert!(cache_control("bytes=0-9").await.ends_with("immutable"));
+}

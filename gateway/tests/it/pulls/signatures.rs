@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use reqwest::StatusCode;
+use roadstead_api::iso8601;
 use roadstead_loadtest::image::Image;
+use roadstead_loadtest::index::Index;
 use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
 use roadstead_proto::configuration::rule::Rules;
 use serde_json::{Value, json};
@@ -194,4 +196,29 @@ async fn a_rule_that_allows_some_tags_allows_their_signatures() {
     let image = image(11);
     push_signed(&world, "1.0", &image, 50);
     assert_eq!(verify(&world, &image).await, 2);
+}
+
+#[tokio::test]
+async fn an_index_that_is_served_under_its_own_fallback_tag_has_no_referrers() {
+    let world = World::start().await;
+    let index = Index::of_platforms(1, &[("linux", "amd64"), ("linux", "arm64")], &[100]);
+    let fallback_tag = index.digest().replace(':', "-");
+    world.upstream().push("a", &fallback_tag, &index);
+    world.upstream().set_faults([Fault::status(404, "UNSUPPORTED").on(Kind::Referrers)]);
+    let list = json_of(&world, &format!("a/referrers/{}", index.digest())).await.unwrap();
+    assert_eq!(list["manifests"], json!([]));
+}
+
+#[tokio::test]
+async fn reports_show_that_a_signature_is_fresh_for_a_minute() {
+    let office = ManagementWorld::open().await;
+    let signed = image(1);
+    push_signed(&office.world, "1", &signed, 10);
+    let tag = cosign_tag(&signed);
+    json_of(&office.world, &manifest("a", &tag)).await.unwrap();
+    office.world.settle(image(11).digest()).await;
+    let explained = office.admin().get(&format!("/api/v1/explain?registry_id=1&image=a:{tag}")).await.body;
+    let [checked_at, fresh_until] =
+        ["checked_at", "fresh_until"].map(|name| iso8601::parse(explained[name].as_str().unwrap()).unwrap());
+    assert_eq!(fresh_until, checked_at.after(MINUTE));
 }

@@ -87,7 +87,7 @@ impl HttpExchange for Front {
         let (status, header, body) = match reply {
             Reply::Pass => return self.inner.send(request).await,
             Reply::Disconnect => return Err(ExchangeError::Connection("reset".into())),
-            Reply::Silence => return Err(ExchangeError::Timeout(request.timeout)),
+            Reply::Silence => return Err(ExchangeError::timeout(request.timeout)),
             Reply::Page(status) => (status, Some(("content-type", "text/html".into())), "<html>not now".into()),
             Reply::Text(status, text) => (status, None, text.into()),
             Reply::Code(status, code) => (status, None, format!(r#"{{"errors":[{{"code":"{code}"}}]}}"#)),

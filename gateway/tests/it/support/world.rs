@@ -391,6 +391,7 @@ impl World {
             trusted_proxies: self.trusted_proxies.clone(),
             limits: self.limits,
             own_secrets: vec![Secret::new("the-key-of-the-bucket")],
+            auth_file_dir: Some(self.folder.path().join("passwords")),
             mirror_registry: self.mirror,
             audit_dir: self.folder.path().join("audit").join(name),
             min_free_bytes: self.min_free_bytes,

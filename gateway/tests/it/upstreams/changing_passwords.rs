@@ -1,5 +1,7 @@
 //! Who may give an upstream a file or the identity of the machine, and where that may be sent.
 
+use std::path::PathBuf;
+
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Auth, Config, Credentials};
 use serde_json::json;
@@ -15,13 +17,33 @@ fn assert_says(reply: &Reply, text: &str) {
     assert!(reply.body.to_string().contains(text), "{}", reply.body);
 }
 
+fn password_folder(office: &ManagementWorld) -> PathBuf {
+    let folder = office.world.folder.path().join("passwords");
+    std::fs::create_dir(&folder).unwrap();
+    folder
+}
+
+#[tokio::test]
+async fn no_file_outside_of_the_folder_for_passwords_is_sent() {
+    let auth = Auth::Basic(Credentials::new("robot", "the key of the cloud"));
+    let office = ManagementWorld::with(Config { auth, ..Config::default() }).await;
+    let folder = password_folder(&office);
+    let outside = folder.with_file_name("passwords-and-keys");
+    std::fs::write(&outside, "the key of the cloud").unwrap();
+    std::os::unix::fs::symlink(&outside, folder.join("link")).unwrap();
+    for file in [outside, folder.join("../passwords-and-keys"), folder.join("link")] {
+        let fields = json!({ "auth": "file", "auth_as": "robot", "auth_file": file });
+        assert_says(&office.admin().post(&v4("upstreams/1/test"), fields).await, "not below the folder");
+    }
+}
+
 #[tokio::test]
 async fn a_new_password_in_the_file_is_used_at_once_also_after_a_refusal() {
     let auth = Auth::Basic(Credentials { user: "robot".into(), password: "new".into() });
     let office = ManagementWorld::with(Config { auth, ..Config::default() }).await;
     office.world.upstream().push("team/app", "1", &Image::builder(1).layers(&[100]).build());
-    let file = tempfile::NamedTempFile::new().unwrap();
-    office.admin().patch(FIRST, json!({ "auth": "file", "auth_as": "robot", "auth_file": file.path() })).await;
+    let file = password_folder(&office).join("robot");
+    office.admin().patch(FIRST, json!({ "auth": "file", "auth_as": "robot", "auth_file": file })).await;
 
     std::fs::write(&file, "rst_admin").unwrap();
     assert_says(&office.admin().post(&v4("upstreams/1/test"), json!({})).await, "a secret of Roadstead itself");

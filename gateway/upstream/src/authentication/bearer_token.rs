@@ -25,10 +25,11 @@ use url::{Host, Url};
 
 use super::challenge::{Challenge, SentChallenge};
 use super::refused_password_backoff::{CredentialGuard, UpstreamAccount};
-use crate::error::{UpstreamAnswer, UpstreamFault, transport_fault};
+use crate::error::{UpstreamAnswer, UpstreamFault};
 use crate::passwords::Passwords;
 use crate::requests::classify_response::StatusResponse;
 use crate::requests::deadline::Deadline;
+use crate::requests::named_host;
 use crate::requests::redirect::{self, RedirectChain, is_redirect};
 use crate::requests::response_body::read_body;
 
@@ -210,6 +211,9 @@ impl UpstreamTokens {
         if let Some(token) = cached() {
             return Ok(token);
         }
+        if let Ok(realm) = key.realm.parse() {
+            deadline.waits_for(&realm);
+        }
         let tokens = Arc::clone(self);
         let registry = settings.url.api("");
         let ca = settings.ca.clone();
@@ -335,11 +339,12 @@ impl TokenFetch {
         url.query_pairs_mut()
             .extend_pairs(service)
             .extend_pairs(scope.split_whitespace().map(|scope| ("scope", scope)));
-        let response = self.send(url, self.credentials.as_ref()).await?;
+        let response = self.send(url.clone(), self.credentials.as_ref()).await?;
         let buffer = Buffer::new(&self.tokens.buffers, BufferOwner::Group(self.account.group));
         // The body has a time limit too: all requests for this token wait for it, and a slow trickle of bytes never
         // reaches the idle timeout.
         let deadline = Deadline::after(self.tokens.timeout);
+        deadline.waits_for(&url);
         if response.status != StatusCode::OK {
             let now = self.tokens.clock.now();
             return Ok(Err(StatusResponse::read(response, self.credentials.as_ref(), buffer, &deadline, now).await));
@@ -367,7 +372,7 @@ impl TokenFetch {
                 group: Some(self.account.group),
                 ca: self.ca.clone(),
             };
-            let response = self.tokens.exchange.send(request).await.map_err(transport_fault)?;
+            let response = named_host::send(&*self.tokens.exchange, request).await?;
             if !is_redirect(response.status) {
                 let is_refused = matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
                 return withheld.filter(|_| is_refused).map_or(Ok(response), Err);

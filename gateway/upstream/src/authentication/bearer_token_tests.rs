@@ -82,7 +82,7 @@ fn tokens(exchange: &Arc<Redirecting>) -> (Arc<UpstreamTokens>, Arc<SourceLimits
     let clock = Arc::new(ManualClock::at(Timestamp(1)));
     let metrics = UpstreamMetrics::default();
     let (guard, _refusals) = CredentialGuard::new(Arc::clone(&clock) as Arc<_>, metrics);
-    let passwords = Passwords::new(Arc::clone(exchange) as _, clock.clone(), Box::new(|_| false));
+    let passwords = Passwords::new(Arc::clone(exchange) as _, clock.clone(), None, Box::new(|_| false));
     let tokens = UpstreamTokens::new(
         Arc::clone(&requests),
         Arc::clone(exchange) as _,

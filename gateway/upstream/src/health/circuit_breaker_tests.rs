@@ -44,7 +44,7 @@ impl CircuitBreaker {
 fn which_faults_count() {
     for (fault, counts) in [
         (down(), true),
-        (UpstreamFault::Timeout(Duration::from_secs(2)), true),
+        (UpstreamFault::timeout(Duration::from_secs(2)), true),
         (limited(None), true),
         (status(500), true),
         (status(503), true),
@@ -52,7 +52,7 @@ fn which_faults_count() {
         (status(403), false),
         (status(418), false),
         (UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED), false),
-        (UpstreamFault::RedirectTarget(StatusCode::FORBIDDEN), false),
+        (UpstreamFault::RedirectTarget(StatusCode::FORBIDDEN, String::new()), false),
         (UpstreamFault::BadAnswer("x".into()), false),
     ] {
         assert_eq!(counts_as_failure(&fault), counts, "{fault}");
@@ -75,7 +75,7 @@ fn consecutive_faults_open_the_breaker_and_an_answer_resets_the_count() {
 #[test]
 fn faults_of_one_subject_open_the_breaker_only_if_the_connection_failed() {
     for (fault, opens) in
-        [(status(500), false), (UpstreamFault::Timeout(Duration::from_secs(20)), false), (down(), true)]
+        [(status(500), false), (UpstreamFault::timeout(Duration::from_secs(20)), false), (down(), true)]
     {
         let mut breaker = CircuitBreaker::default();
         for _ in 0..limits::BREAKER_FAULTS {

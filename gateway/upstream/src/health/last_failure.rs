@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn a_failure_ends_with_an_answer_of_its_circuit_or_a_later_recovery() {
-        let timeout = UpstreamFault::Timeout(Duration::from_secs(1));
+        let timeout = UpstreamFault::timeout(Duration::from_secs(1));
         let mut last = LastFailure::default();
         last.record("blobs", Some(&timeout), Monotonic(10));
         last.record("manifests", None, Monotonic(11));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::CONTENT_TYPE;
-use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential};
+use object_store::aws::{AmazonS3ConfigKey, AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::ecr_region;
@@ -16,16 +16,46 @@ use super::cloud_api::{CloudApi, Login, Renewed, form, text, variable, with_body
 
 const USUAL_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
+/// The URLs of the services that belong to a registry (AWS General Reference, "Service endpoints").
+#[derive(Debug, PartialEq, Eq)]
+struct Endpoints {
+    ecr: String,
+    sts: String,
+}
+
+impl Endpoints {
+    /// A registry's address for IPv6 or FIPS selects the same kind of endpoints, and so do the variables of the AWS SDKs.
+    fn of(host: &str, region: &str, variable: impl Fn(&str) -> Option<String>) -> Self {
+        let is_set = |name| variable(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let is_dual_stack = host.contains(".dkr-ecr") || is_set("AWS_USE_DUALSTACK_ENDPOINT");
+        let is_fips = host.contains("ecr-fips.") || is_set("AWS_USE_FIPS_ENDPOINT");
+        let domain = match (is_dual_stack, region.starts_with("cn-")) {
+            (false, false) => "amazonaws.com",
+            (false, true) => "amazonaws.com.cn",
+            (true, false) => "api.aws",
+            (true, true) => "api.amazonwebservices.com.cn",
+        };
+        let (ecr, sts) = match (is_fips, is_dual_stack) {
+            (false, false) => ("api.ecr", "sts"),
+            (false, true) => ("ecr", "sts"),
+            // The usual endpoint of STS in GovCloud is validated for FIPS.
+            (true, false) if region.starts_with("us-gov-") => ("ecr-fips", "sts"),
+            (true, _) => ("ecr-fips", "sts-fips"),
+        };
+        // Not AWS_ENDPOINT_URL, which often names the object store of another maker.
+        let url = |name, service| variable(name).unwrap_or_else(|| format!("https://{service}.{region}.{domain}/"));
+        Self { ecr: url("AWS_ENDPOINT_URL_ECR", ecr), sts: url("AWS_ENDPOINT_URL_STS", sts) }
+    }
+}
+
 pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role: Option<&str>) -> Renewed {
     let region = ecr_region(host).unwrap_or_default();
-    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
-    // Not AWS_ENDPOINT_URL, which often names the object store of another maker.
-    let endpoint = |name, service| variable(name).unwrap_or_else(|| format!("https://{service}.{region}.{domain}/"));
+    let endpoints = Endpoints::of(host, region, variable);
     let mut credential = match keys {
         Some(Login { username, password }) => {
             AwsCredential { key_id: username, secret_key: password.expose().to_owned(), token: None }
         }
-        None => of_machine(api, region).await.map_err(|error| {
+        None => of_machine(api, region, &endpoints.sts).await.map_err(|error| {
             // The outer errors have the URL of the request, with the token of a web identity.
             let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
             format!("the machine has no identity at AWS: {}", causes.last().unwrap_or(&error))
@@ -34,11 +64,11 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
     if let Some(role) = role {
         let fields =
             [("Action", "AssumeRole"), ("Version", "2011-06-15"), ("RoleArn", role), ("RoleSessionName", "roadstead")];
-        let request = form(&endpoint("AWS_ENDPOINT_URL_STS", "sts"), &fields)?;
+        let request = form(&endpoints.sts, &fields)?;
         let response = api.send(signed(request, &credential, "sts", region)?).await?;
         credential = assumed(&String::from_utf8_lossy(&response)).ok_or("the response of STS has no credentials")?;
     }
-    let head = http::Request::post(endpoint("AWS_ENDPOINT_URL_ECR", "api.ecr"))
+    let head = http::Request::post(endpoints.ecr)
         .header(CONTENT_TYPE, "application/x-amz-json-1.1")
         .header("x-amz-target", "AmazonEC2ContainerRegistry_V20150921.GetAuthorizationToken");
     let response = api.json(signed(with_body(head, "{}".to_owned())?, &credential, "ecr", region)?).await?;
@@ -50,9 +80,10 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
     Ok((login, api.lifetime(issued["expiresAt"].as_f64(), USUAL_LIFETIME)))
 }
 
-async fn of_machine(api: &CloudApi, region: &str) -> object_store::Result<AwsCredential> {
+async fn of_machine(api: &CloudApi, region: &str, sts: &str) -> object_store::Result<AwsCredential> {
     // The library hands out its providers only as part of a bucket.
-    let builder = AmazonS3Builder::from_env().with_bucket_name("unused").with_region(region);
+    let builder = roadstead_storage::cloud::aws_from_environment().with_bucket_name("unused").with_region(region);
+    let builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, sts);
     let found = builder.with_http_connector(api.clone()).build()?.credentials().get_credential().await?;
     Ok(AwsCredential { key_id: found.key_id.clone(), secret_key: found.secret_key.clone(), token: found.token.clone() })
 }
@@ -87,4 +118,28 @@ fn signed(
         .try_authorize(&mut request, None)
         .map_err(|error| error.to_string())?;
     Ok(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_endpoints_belong_to_the_address_of_the_registry_and_to_the_variables() {
+        for (registry, set, ecr, sts) in [
+            ("dkr.ecr.eu-west-3.amazonaws.com", "", "api.ecr.R.amazonaws.com", "sts.R.amazonaws.com"),
+            ("dkr-ecr.eu-west-3.on.aws", "", "ecr.R.api.aws", "sts.R.api.aws"),
+            ("dkr.ecr.eu-west-3.amazonaws.com", "AWS_USE_DUALSTACK_ENDPOINT", "ecr.R.api.aws", "sts.R.api.aws"),
+            ("dkr.ecr-fips.us-east-1.amazonaws.com", "", "ecr-fips.R.amazonaws.com", "sts-fips.R.amazonaws.com"),
+            ("dkr.ecr-fips.us-gov-west-1.amazonaws.com", "", "ecr-fips.R.amazonaws.com", "sts.R.amazonaws.com"),
+            ("dkr-ecr.us-east-1.on.aws", "AWS_USE_FIPS_ENDPOINT", "ecr-fips.R.api.aws", "sts-fips.R.api.aws"),
+            ("dkr.ecr.cn-north-1.amazonaws.com.cn", "", "api.ecr.R.amazonaws.com.cn", "sts.R.amazonaws.com.cn"),
+        ] {
+            let host = format!("123456789012.{registry}");
+            let region = ecr_region(&host).unwrap();
+            let [ecr, sts] = [ecr, sts].map(|service| format!("https://{}/", service.replace('R', region)));
+            let variable = |name: &str| (name == set).then(|| "true".to_owned());
+            assert_eq!(Endpoints::of(&host, region, variable), Endpoints { ecr, sts }, "{registry} {set}");
+        }
+    }
 }

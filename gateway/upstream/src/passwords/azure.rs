@@ -32,10 +32,20 @@ pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -
 async fn of_machine(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
     let base = |name, default: &str| variable(name).as_deref().unwrap_or(default).trim_end_matches('/').to_owned();
     let Some((file, tenant)) = variable("AZURE_FEDERATED_TOKEN_FILE").zip(variable("AZURE_TENANT_ID")) else {
-        let base = base("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://169.254.169.254");
+        // Container Apps, App Service and Functions have a service of their own in place of that of a virtual machine.
+        let (url, header) = match variable("IDENTITY_ENDPOINT").zip(variable("IDENTITY_HEADER")) {
+            Some((endpoint, secret)) => (format!("{endpoint}?api-version=2019-08-01"), ("x-identity-header", secret)),
+            None => {
+                let base = base("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://169.254.169.254");
+                (
+                    format!("{base}/metadata/identity/oauth2/token?api-version=2018-02-01"),
+                    ("metadata", "true".to_owned()),
+                )
+            }
+        };
         let client = client_id.map(|id| format!("&client_id={id}")).unwrap_or_default();
-        let url = format!("{base}/metadata/identity/oauth2/token?api-version=2018-02-01&resource={RESOURCE}{client}");
-        return api.json(with_body(http::Request::get(url).header("metadata", "true"), String::new())?).await;
+        let head = http::Request::get(format!("{url}&resource={RESOURCE}{client}")).header(header.0, header.1);
+        return api.json(with_body(head, String::new())?).await;
     };
     // The kubelet replaces the file.
     let assertion =

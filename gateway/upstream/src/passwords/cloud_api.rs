@@ -15,6 +15,7 @@ use roadstead_base::http_exchange::{HttpExchange, HttpRequest};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::time::Timestamp;
+use roadstead_storage::cloud::hop_limit_advice;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +65,9 @@ impl CloudApi {
     /// The body of a successful response.
     pub(super) async fn send(&self, request: library::HttpRequest) -> Result<Bytes, String> {
         let host = request.uri().host().unwrap_or_default().to_owned();
-        let response = self.exchange(request).await.map_err(|error| format!("{host} gives no answer: {error}"))?;
+        let advice = hop_limit_advice(request.uri().path()).map(|advice| format!(" ({advice})")).unwrap_or_default();
+        let response =
+            self.exchange(request).await.map_err(|error| format!("{host} gives no answer: {error}{advice}"))?;
         if response.status().is_success() {
             return Ok(response.into_body());
         }

@@ -9,6 +9,7 @@ mod cloud_api;
 mod google;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -70,6 +71,8 @@ type Failure = (GroupId, SourceId, Monotonic, UpstreamFault);
 /// See the module documentation.
 pub struct Passwords {
     cloud: CloudApi,
+    /// Only files below this folder are read as passwords.
+    folder: Option<PathBuf>,
     is_own_secret: IsOwnSecret,
     clock: Arc<dyn Clock>,
     accounts: Cache<SourceId, Arc<Account>>,
@@ -78,10 +81,15 @@ pub struct Passwords {
 
 impl Passwords {
     /// `exchange` must reach any address, as metadata services have link-local ones. Its URLs never come from a request.
-    pub fn new(exchange: Arc<dyn HttpExchange>, clock: Arc<dyn Clock>, is_own_secret: IsOwnSecret) -> Arc<Self> {
+    pub fn new(
+        exchange: Arc<dyn HttpExchange>,
+        clock: Arc<dyn Clock>,
+        folder: Option<PathBuf>,
+        is_own_secret: IsOwnSecret,
+    ) -> Arc<Self> {
         let cloud = CloudApi { exchange, clock: Arc::clone(&clock) };
         let accounts = Cache::new(limits::SOURCES_IN_MEMORY);
-        Arc::new(Self { cloud, is_own_secret, clock, accounts, failing: ArcSwap::default() })
+        Arc::new(Self { cloud, folder, is_own_secret, clock, accounts, failing: ArcSwap::default() })
     }
 
     /// What an upstream signs in with now; `None` if it is anonymous. A connection test always obtains a new password.
@@ -203,6 +211,14 @@ impl Passwords {
 
     async fn read(&self, path: &str) -> std::io::Result<Secret> {
         let refused = |reason| Err(std::io::Error::other(reason));
+        let Some(folder) = &self.folder else {
+            return refused("the gateway reads no password files until its setting auth_file_dir names their folder");
+        };
+        // Links are resolved first, so that none leads out of the folder.
+        let path = &tokio::fs::canonicalize(path).await?;
+        if !path.starts_with(tokio::fs::canonicalize(folder).await?) {
+            return refused("it is not below the folder that the gateway's setting auth_file_dir names");
+        }
         // Opening a pipe would block a thread for ever.
         let file = tokio::fs::metadata(path).await?;
         if !file.is_file() || file.len() > limits::CREDENTIAL_MAX as u64 {
@@ -213,7 +229,6 @@ impl Passwords {
             // Also for the files of /proc, which have no size.
             _ if text.len() as u64 != file.len() => refused("it has changed while it was read"),
             "" => refused("it is empty"),
-            text if text.starts_with("-----BEGIN") => refused("it holds a key or a certificate"),
             text if (self.is_own_secret)(text) => refused("it holds a secret of Roadstead itself"),
             text => Ok(Secret::new(text)),
         }

@@ -2,17 +2,24 @@
 //! has just entered.
 //!
 //! The test works like `docker login`. It requests `/v2/`, and answers the challenge: at the token endpoint, or by requesting
-//! `/v2/` with the password. It requests no image, so that a missing one is not mistaken for a wrong password. It uses neither the
+//! `/v2/` with the password. That needs no image, so that a missing one is not mistaken for a wrong password. It uses neither the
 //! token cache nor the circuit breakers, because only the upstream's current answer counts.
+//!
+//! Most registries redirect requests for layers to another host, which a firewall may block. So the test also requests one byte of a
+//! layer, if it knows one.
 
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use http::{HeaderMap, Method, StatusCode};
+use http::header::RANGE;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_base::limits::concurrency::{Requester, Requesters};
 use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::certificate_expiry::expiry;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
 
@@ -22,6 +29,8 @@ use crate::client::{Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault};
 use crate::health::by_source::Circuit;
 use crate::requests::deadline::Deadline;
+use crate::requests::named_host::host_of;
+use crate::requests::send::UpstreamRequest;
 
 /// Time limit of a connection test. A user waits for it, and proxies in front of the gateway give up later than this.
 const CONNECTION_TEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,24 +41,65 @@ pub fn deadline(client: &UpstreamClient, group: GroupId) -> Deadline {
     Deadline::of(&requesters, CONNECTION_TEST_TIMEOUT.min(client.tokens.timeout))
 }
 
-/// Tests the connection to an upstream. A success ends the pauses that it disproves, at all gateways. A failure with
-/// the stored settings is recorded like that of a pull.
-///
-/// # Errors
-/// The fault that ended the test.
-pub async fn run(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadline) -> Result<(), UpstreamFault> {
+/// Why a connection test failed.
+#[derive(Debug)]
+pub struct TestFailure {
+    pub fault: UpstreamFault,
+    pub at: FailedHost,
+}
+
+#[derive(Debug)]
+pub enum FailedHost {
+    Registry,
+    /// Another host that the sign-in needs.
+    SignIn(String),
+    /// The sign-in works, and the registry redirects layers to this host.
+    Layers(String),
+}
+
+/// Tests the connection to an upstream, and returns the host that has sent the layer. A success ends the pauses that it
+/// disproves, at all gateways. A failed sign-in with the stored settings is recorded like that of a pull.
+pub async fn run(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    layer: Option<&(RepositoryName, Digest)>,
+    deadline: &Deadline,
+) -> Result<Option<String>, TestFailure> {
     let result = tokio::time::timeout(deadline.remaining(), sign_in_once(client, view, deadline)).await;
-    let result = result.unwrap_or_else(|_| Err(deadline.over()));
-    if let Err(fault) = &result {
+    if let Err(fault) = result.unwrap_or_else(|_| Err(deadline.over())) {
         if view.upstream.id != UNSAVED_UPSTREAM {
-            client.guard.record(&UpstreamAccount::of(view), &result);
-            client.breakers.record_failed_test(view, fault, client.clock.monotonic());
+            client.guard.record(&UpstreamAccount::of(view), &Err::<(), _>(fault.clone()));
+            client.breakers.record_failed_test(view, &fault, client.clock.monotonic());
         }
-        return result;
+        let other = deadline.host().filter(|host| *host != host_of(&view.upstream.settings.url.api("")));
+        return Err(TestFailure { fault, at: other.map_or(FailedHost::Registry, FailedHost::SignIn) });
     }
     client.guard.record_accepted(&UpstreamAccount::of(view));
+    let layer_host = match layer {
+        Some(layer) => first_byte(client, view, layer, deadline).await?,
+        None => None,
+    };
     client.breakers.record_recovery(view, client.clock.monotonic());
-    Ok(())
+    Ok(layer_host)
+}
+
+/// `None` if the registry itself gives no byte and no redirect: it may have deleted the layer, or limit its rate.
+async fn first_byte(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    (repository, digest): &(RepositoryName, Digest),
+    deadline: &Deadline,
+) -> Result<Option<String>, TestFailure> {
+    let mut request = UpstreamRequest::get("blob_probe", repository, format!("blobs/{digest}"), deadline);
+    request.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+    let answer = deadline.limit(request.exchange(client, view)).await.flatten();
+    match answer {
+        Ok(UpstreamAnswer::Here(_)) => Ok(deadline.host()),
+        Err(fault) if request.is_redirected.load(Ordering::Relaxed) => {
+            Err(TestFailure { fault, at: FailedHost::Layers(deadline.host().unwrap_or_default()) })
+        }
+        _ => Ok(None),
+    }
 }
 
 /// What one request shows about the connection to an upstream.

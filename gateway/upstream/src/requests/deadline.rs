@@ -3,13 +3,16 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use roadstead_base::http_exchange::ExchangeError;
 use roadstead_base::limits::concurrency::{Requester, Requesters, SourceLimits, SourceSlot};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::SourceId;
 use tokio::time::Instant;
+use url::Url;
 
 use crate::error::UpstreamFault;
 use crate::requests::concurrency_limits::QUEUE_TIMEOUT;
+use crate::requests::named_host::host_of;
 
 /// How much later than its deadline a request may notice it. Two timers for the same time fire in any order.
 const TIMER_MARGIN: Duration = Duration::from_millis(50);
@@ -22,18 +25,20 @@ pub struct Deadline {
     until: Instant,
     total: Duration,
     queued_before: Duration,
-    queued: Arc<Mutex<QueuedTime>>,
+    queued: Arc<Mutex<Waits>>,
     requesters: Requesters,
 }
 
 #[derive(Debug, Default)]
-struct QueuedTime {
+struct Waits {
     past: Duration,
     /// When the current wait began.
     since: Option<Instant>,
+    /// The host that was asked last.
+    host: Option<String>,
 }
 
-impl QueuedTime {
+impl Waits {
     fn total(&self, now: Instant) -> Duration {
         self.past + self.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
@@ -67,7 +72,7 @@ impl Deadline {
         self.requesters.initiator()
     }
 
-    fn queued(&self) -> MutexGuard<'_, QueuedTime> {
+    fn queued(&self) -> MutexGuard<'_, Waits> {
         // Poisoning is ignored: each critical section leaves a consistent value.
         self.queued.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -92,9 +97,22 @@ impl Deadline {
         (self.until + self.queued().total(now).saturating_sub(self.queued_before)).saturating_duration_since(now)
     }
 
+    /// Notes the host whose response is awaited from now on.
+    pub(crate) fn waits_for(&self, url: &Url) {
+        self.queued().host = Some(host_of(url));
+    }
+
+    /// The host that was asked last.
+    pub(crate) fn host(&self) -> Option<String> {
+        self.queued().host.clone()
+    }
+
     /// The fault to report after the deadline.
     pub fn over(&self) -> UpstreamFault {
-        UpstreamFault::Timeout(self.total)
+        match self.host() {
+            Some(host) => UpstreamFault::Timeout(format!("{} (host {host})", ExchangeError::timeout(self.total))),
+            None => UpstreamFault::timeout(self.total),
+        }
     }
 
     /// Runs work until the deadline.

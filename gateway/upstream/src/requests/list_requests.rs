@@ -236,7 +236,7 @@ async fn page(
 /// Registries without the API answer with any of these statuses.
 fn is_unsupported(fault: &UpstreamFault) -> bool {
     match fault {
-        UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status) => {
+        UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status, _) => {
             matches!(status.as_u16(), 400 | 404..=406 | 410 | 501)
         }
         _ => false,

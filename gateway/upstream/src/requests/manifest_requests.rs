@@ -8,7 +8,7 @@ use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::oci::manifest;
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::image::media_type::{MANIFEST_ACCEPT, MediaType};
-use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 
 use super::classify_response::is_head_inconclusive;
@@ -102,6 +102,10 @@ pub async fn get(
         } else {
             Err(UpstreamFault::BadAnswer("the response for a tag is not a manifest".to_owned()))
         };
+    }
+    // GitLab answers the fallback tag of referrers with the image itself.
+    if reference.tag().and_then(Tag::subject) == Some(digest) {
+        return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
     }
     let media_type: MediaType = content_type.unwrap_or_else(|| manifest::media_type(&bytes));
     Ok(UpstreamAnswer::Here(FetchedManifest { bytes, digest, media_type, etag }))

@@ -10,6 +10,7 @@ mod headers;
 mod link_header;
 pub mod list_requests;
 pub mod manifest_requests;
+pub(crate) mod named_host;
 pub(crate) mod redirect;
 pub mod referrers_index;
 pub(crate) mod response_body;

@@ -1,6 +1,7 @@
 //! One request for content: authenticates by challenge, follows redirects and reads the response.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::StreamExt as _;
@@ -17,6 +18,7 @@ use roadstead_proto::trace;
 
 use super::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
 use super::deadline::Deadline;
+use super::named_host::host_of;
 use super::redirect::{self, RedirectChain, is_redirect};
 use super::response_body::TrackedBody;
 use crate::authentication::bearer_token::Authorization;
@@ -60,6 +62,8 @@ pub(super) struct UpstreamRequest<'a> {
     deadline: &'a Deadline,
     /// Set once the content is found.
     pub(super) final_hop: OnceLock<FinalHop>,
+    /// Set once a redirect has led to another origin.
+    pub(super) is_redirected: AtomicBool,
 }
 
 impl<'a> UpstreamRequest<'a> {
@@ -81,6 +85,7 @@ impl<'a> UpstreamRequest<'a> {
             headers,
             deadline,
             final_hop: OnceLock::new(),
+            is_redirected: AtomicBool::new(false),
         }
     }
 
@@ -156,7 +161,7 @@ impl<'a> UpstreamRequest<'a> {
     }
 
     /// Sends HTTP requests until one has the final answer.
-    async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+    pub(super) async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
         if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
             return Err(UpstreamFault::CredentialsSealed(reason.clone()));
         }
@@ -262,6 +267,9 @@ impl NextRequest<'_> {
         let origin = Origin::of(&self.chain.url);
         self.chain.advance_at(self.sign_in.view, response)?;
         if Origin::of(&self.chain.url) != origin {
+            let name = &self.sign_in.view.upstream.settings.name;
+            trace::step(|| steps::redirected(name).with_detail(host_of(&self.chain.url)));
+            self.original.is_redirected.store(true, Ordering::Relaxed);
             self.authorization = None;
             self.sign_ins = 0;
         }
@@ -318,14 +326,15 @@ impl NextRequest<'_> {
         }
 
         // The response is final. A broken redirect does not mean that the upstream lacks the content.
+        let at_target = || UpstreamFault::RedirectTarget(response.status, host_of(&self.chain.url));
         let is_broken_blob_link = !self.is_own() && self.original.is_blob() && is_broken_link(response.status);
         if is_broken_blob_link || (self.chain.is_redirected() && is_404 && !response.is_from_registry()) {
-            return Err(UpstreamFault::RedirectTarget(response.status));
+            return Err(at_target());
         }
         match self.sign_in.check_miss(&response, sent).await {
             // The limit of another host is not that of the upstream.
             Err(UpstreamFault::RateLimited { .. }) if !self.is_own() && self.original.purpose != Purpose::Pull => {
-                Err(if response.is_page() { web_page() } else { UpstreamFault::RedirectTarget(response.status) })
+                Err(if response.is_page() { web_page() } else { at_target() })
             }
             miss => miss.map(Some),
         }

@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn only_failures_of_the_upstream_are_faults() {
         let status = |status| Some(UpstreamFault::of_status(status, None));
-        let timeout = UpstreamFault::Timeout(Duration::from_secs(1));
+        let timeout = UpstreamFault::timeout(Duration::from_secs(1));
         for (kind, fault, requests_faults_paused) in [
             ("manifest_get", None, (1, 0, 0)),
             ("manifest_get", status(StatusCode::BAD_GATEWAY), (1, 1, 0)),

@@ -77,7 +77,7 @@ fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool)
 
 pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Option<&Proxy>) -> ExchangeError {
     if error.is_timeout() && !error.is_connect() {
-        return ExchangeError::Timeout(timeout);
+        return ExchangeError::timeout(timeout);
     }
     let connecting = error.is_connect();
     let over_tls = error.is_request() && error.url().is_some_and(|url| url.scheme() == "https");

@@ -229,7 +229,7 @@ fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Resul
         ready(has_end || !chunk.as_ref().is_err_and(|error| chain(error).contains("without sending TLS close_notify")))
     });
     futures::stream::try_unfold(chunks, move |mut chunks| async move {
-        let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::Timeout(idle))?;
+        let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::timeout(idle))?;
         Ok(next.map_err(|error| exchange_error(error, idle, None))?.map(|chunk| (chunk, chunks)))
     })
 }
@@ -293,7 +293,7 @@ impl ReqwestExchange {
             Ok(response.map(reqwest::Body::wrap).into())
         };
         let response =
-            tokio::time::timeout(timeout, reach.limit(sent)).await.map_err(|_| ExchangeError::Timeout(timeout))??;
+            tokio::time::timeout(timeout, reach.limit(sent)).await.map_err(|_| ExchangeError::timeout(timeout))??;
         let status = response.status();
         let headers = response.headers().clone();
         let remote = response.remote_addr().filter(|_| proxy.is_none()).map(|address| address.ip());

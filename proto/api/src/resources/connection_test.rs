@@ -29,6 +29,9 @@ impl ConnectionTestFields {
     }
 }
 
+/// How the error of a connection test begins if only the host of the layers fails.
+pub const LAYERS_BLOCKED: &str = "the sign-in works, but the layers do not arrive from";
+
 /// The result of a connection test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionTest {
@@ -51,4 +54,6 @@ pub struct ConnectionDetails {
     pub response_ms: u64,
     /// When its certificate expires; null without TLS.
     pub certificate_expires_at: Option<Time>,
+    /// The host that has sent a byte of a layer. Null if no layer was tested: that needs an image that was pulled before.
+    pub layer_host: Option<String>,
 }

@@ -37,7 +37,7 @@ pub struct AuthFields {
     /// user name (`file`). An empty text removes it.
     #[schemars(length(max = TEXT_MAX))]
     pub auth_as: Option<String>,
-    /// For `file`: the absolute path of the password on each gateway; only for admins. An empty text removes it.
+    /// For `file`: the absolute path of the password on each gateway, below its `auth_file_dir`; only for admins. An empty text removes it.
     #[schemars(length(max = TEXT_MAX))]
     pub auth_file: Option<String>,
 }

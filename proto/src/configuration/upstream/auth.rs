@@ -54,6 +54,7 @@ impl AuthMethod {
 pub fn ecr_region(host: &str) -> Option<&str> {
     let ([account, "dkr", "ecr" | "ecr-fips", region, "amazonaws", "com"]
     | [account, "dkr", "ecr", region, "amazonaws", "com", "cn"]
+    | [account, "dkr-ecr", region, "on", "amazonwebservices", "com", "cn"]
     | [account, "dkr-ecr" | "dkr-ecr-fips", region, "on", "aws"]) = host.split('.').collect::<Vec<_>>()[..]
     else {
         return None;

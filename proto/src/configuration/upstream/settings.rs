@@ -10,6 +10,7 @@ use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::registry::{GroupId, UpstreamId};
 use crate::configuration::rule::{OwnedImages, Rules, UpstreamPolicy};
 use crate::epoch::{Epoch, Revision};
+use crate::image::name::Tag;
 use crate::image::namespace::Namespace;
 use crate::limits;
 use crate::time::Timestamp;
@@ -120,6 +121,15 @@ pub struct UpstreamSettings {
 }
 
 impl UpstreamSettings {
+    /// The validity of a tag, and how long after it a copy is served while the upstream fails. Signatures are added and withdrawn at
+    /// any time, and are needed for as long as their image is served by digest.
+    pub fn lifetime(&self, tag: &Tag) -> (Duration, Duration) {
+        match tag.subject() {
+            Some(_) => (limits::LIST_VALIDITY, Duration::MAX),
+            None => (self.validity, self.stale_if_error),
+        }
+    }
+
     /// The registries whose images it has: the one that it stands for, its name if that is a host, and its address.
     pub fn namespaces(&self) -> impl Iterator<Item = Namespace> {
         [self.stands_for.clone(), Namespace::host(&self.name).ok(), self.url.namespace()].into_iter().flatten()

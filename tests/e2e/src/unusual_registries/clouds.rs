@@ -58,7 +58,7 @@ async fn pulls_from_emulated_clouds_go_on_over_ten_expiries() {
     let _clouds =
         sandbox.start("clouds", &format!("python3 {} {} http://127.0.0.1:9001", script.display(), upstream.url()));
     sandbox.until(&format!("curl -sS http://127.0.0.1:9001 {STATE} --fail-early"));
-    let roadstead = sandbox.serve("--upstream-ca cloud.pem");
+    let roadstead = sandbox.serve("--upstream-ca cloud.pem --auth-file-dir secrets");
     sandbox.set("ROADSTEAD_TOKEN", sandbox.read(ADMIN_TOKEN_FILE).trim());
     for (host, options) in REGISTRIES {
         sandbox.run(&format!("roadstead upstream add {host} --registry default --host-only true {options}"));
@@ -106,6 +106,6 @@ async fn pulls_from_emulated_clouds_go_on_over_ten_expiries() {
     roadstead.stop();
     sandbox.run("ip address del 169.254.169.254/32 dev lo");
     POD.iter().for_each(|(name, value)| sandbox.set(name, value));
-    let _roadstead = sandbox.serve("--upstream-ca cloud.pem");
+    let _roadstead = sandbox.serve("--upstream-ca cloud.pem --auth-file-dir secrets");
     assert_eq!([new_tag(ECR_BY_ROLE).await.status(), new_tag(ACR).await.status()], [200; 2]);
 }

@@ -251,13 +251,23 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
         }
         Task::Test { upstream, fields } => {
             let upstream = own_upstream(api, &upstream).await?;
-            let fields = ConnectionTestFields { connection: fields, ..ConnectionTestFields::default() };
+            let fields =
+                ConnectionTestFields { connection: fields, details: Some(true), ..ConnectionTestFields::default() };
             let test = api
                 .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
                 .await?;
             let error = add::failure(&test);
-            let text =
-                if test.success { format!("The connection to upstream {upstream} works.\n") } else { String::new() };
+            let layers = match test.details.as_ref().and_then(|details| details.layer_host.as_ref()) {
+                Some(host) => format!("Its layers arrive from {}.", cell(host)),
+                None => {
+                    "Its layers were not tested, and may be on another host: pull an image, and test again.".to_owned()
+                }
+            };
+            let text = if test.success {
+                format!("The connection to upstream {upstream} works.\n{layers}\n")
+            } else {
+                String::new()
+            };
             say(CommandOutput::new(text, test.into_json()));
             return error.map_or(Ok(()), |error| Err(ClientError::ConnectionTest(error)));
         }

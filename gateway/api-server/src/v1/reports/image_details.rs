@@ -64,7 +64,7 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
 fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> Option<ImageTag> {
     let tag = cached.entry.reference.tag()?;
     let view = call.common.snapshots.current().upstream(cached.entry.upstream)?;
-    let validity = call.services.client.validity(&view, cached.checked_at, call.common.clock.now());
+    let validity = call.services.client.validity(&view, tag, cached.checked_at, call.common.clock.now());
     Some(ImageTag {
         tag: tag.to_string(),
         upstream_id: cached.entry.upstream.0,

@@ -59,7 +59,7 @@ impl UpstreamDownload<'_> {
         let deadline = &self.deadline();
         let answer = match self.request(0, deadline).await {
             // After a dropped connection or an expired redirect target, one more attempt starts at the registry again.
-            Err(UpstreamFault::Connection(_) | UpstreamFault::RedirectTarget(_)) => self.request(0, deadline).await,
+            Err(UpstreamFault::Connection(_) | UpstreamFault::RedirectTarget(..)) => self.request(0, deadline).await,
             answer => answer,
         };
         let answer = answer.map_err(|fault| self.upstream_failed(fault))?;

@@ -52,12 +52,14 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
     let status = match fault {
         UpstreamFault::Status { status, .. }
         | UpstreamFault::CredentialsRefused(status)
-        | UpstreamFault::RedirectTarget(status) => Some(u32::from(status.as_u16())),
+        | UpstreamFault::RedirectTarget(status, _) => Some(u32::from(status.as_u16())),
         UpstreamFault::Denied(denial) => Some(u32::from(denial.status.as_u16())),
         _ => None,
     };
     let message = match fault {
         UpstreamFault::Connection(text)
+        | UpstreamFault::Timeout(text)
+        | UpstreamFault::RedirectTarget(_, text)
         | UpstreamFault::ForbiddenAddress(text)
         | UpstreamFault::CredentialsSealed(text)
         | UpstreamFault::NotRenewed(text)
@@ -69,10 +71,7 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         UpstreamFault::Paused { fault, .. } => fault.exact_reason().to_owned(),
         other => other.to_string(),
     };
-    let wait = match fault {
-        UpstreamFault::Timeout(waited) => Some(*waited),
-        other => other.retry_after(),
-    };
+    let wait = fault.retry_after();
     pb::Failed { reason: fault.exact_reason().to_owned(), message, status, retry_after_ms: wait.map(millis) }
 }
 
@@ -83,7 +82,7 @@ fn fault_from(m: pb::Failed) -> UpstreamFault {
     match (m.reason.as_str(), status) {
         ("connection", _) => UpstreamFault::Connection(m.message),
         ("forbidden_address", _) => UpstreamFault::ForbiddenAddress(m.message),
-        ("timeout", _) => UpstreamFault::Timeout(wait.unwrap_or_default()),
+        ("timeout", _) => UpstreamFault::Timeout(m.message),
         ("rate_limited", _) => UpstreamFault::RateLimited { retry_after: wait },
         ("server_error" | "unauthorized" | "forbidden" | "status", Some(status)) => {
             UpstreamFault::Status { status, retry_after: wait }
@@ -92,7 +91,7 @@ fn fault_from(m: pb::Failed) -> UpstreamFault {
         ("credentials_sealed", _) => UpstreamFault::CredentialsSealed(m.message),
         ("credentials_not_renewed", _) => UpstreamFault::NotRenewed(m.message),
         ("foreign_realm", _) => UpstreamFault::ForeignRealm(m.message),
-        ("redirect_target", Some(status)) => UpstreamFault::RedirectTarget(status),
+        ("redirect_target", Some(status)) => UpstreamFault::RedirectTarget(status, m.message),
         ("redirect", _) => UpstreamFault::Redirect(m.message),
         ("damaged", _) => UpstreamFault::Damaged(m.message),
         ("refused", Some(status)) => {
@@ -106,7 +105,7 @@ fn fault_from(m: pb::Failed) -> UpstreamFault {
         (reason, _) if reason.starts_with("breaker_") => {
             let fault = match m.message.as_str() {
                 "rate_limited" => UpstreamFault::RateLimited { retry_after: wait },
-                "timeout" => UpstreamFault::Timeout(Duration::ZERO),
+                "timeout" => UpstreamFault::Timeout("it gave no response a moment ago".to_owned()),
                 "connection" => UpstreamFault::Connection("it failed a moment ago".to_owned()),
                 "credentials_refused" => UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED),
                 _ => UpstreamFault::Status { status: StatusCode::BAD_GATEWAY, retry_after: wait },
@@ -144,7 +143,7 @@ mod tests {
         for fault in [
             UpstreamFault::Connection("reset".to_owned()),
             UpstreamFault::ForbiddenAddress("127.0.0.1 is closed".to_owned()),
-            UpstreamFault::Timeout(wait),
+            UpstreamFault::timeout(wait),
             UpstreamFault::RateLimited { retry_after: Some(wait) },
             UpstreamFault::RateLimited { retry_after: None },
             UpstreamFault::Status { status: StatusCode::SERVICE_UNAVAILABLE, retry_after: Some(wait) },
@@ -152,7 +151,7 @@ mod tests {
             UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED),
             UpstreamFault::CredentialsSealed("the key".to_owned()),
             UpstreamFault::ForeignRealm("https://elsewhere".to_owned()),
-            UpstreamFault::RedirectTarget(StatusCode::GONE),
+            UpstreamFault::RedirectTarget(StatusCode::GONE, "cdn.example".to_owned()),
             UpstreamFault::Redirect("to ftp".to_owned()),
             UpstreamFault::BadAnswer("nonsense".to_owned()),
             UpstreamFault::Denied(Box::new(UpstreamDenial {

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::response::{Html, IntoResponse as _};
 use http::StatusCode;
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{ConnectionDetails, ConnectionFields, ConnectionTest, ConnectionTestFields, v4};
+use roadstead_api::{ConnectionDetails, ConnectionFields, ConnectionTest, ConnectionTestFields, LAYERS_BLOCKED, v4};
 use roadstead_proto::configuration::upstream::NOT_RENEWED;
 
 use crate::components::{Form, Prose, Sign};
@@ -14,16 +14,18 @@ use crate::format::{self, timestamp};
 use crate::visit::Visit;
 
 /// The steps of a test: the title if it has passed, if it has failed, and if it was not tried.
-const STEPS: [[&str; 3]; 4] = [
+const STEPS: [[&str; 3]; 5] = [
     ["Connected", "The connection failed", "Connect"],
     ["Its certificate is valid", "Its certificate is not accepted", "Check its certificate"],
     ["It is a registry", "It does not answer as a registry", "Check that it is a registry"],
     ["It lets us in", "Signing in failed", "Sign in"],
+    ["Its layers arrive", "Its layers do not arrive", "Download a layer"],
 ];
 const CONNECT: usize = 0;
 const CERTIFICATE: usize = 1;
 const REGISTRY: usize = 2;
 const SIGN_IN: usize = 3;
+const LAYERS: usize = 4;
 /// The API names this setting if it has withheld the password.
 const TOKEN_HOST: &str = "`token_host`";
 
@@ -34,7 +36,7 @@ pub struct TestResult {
     passed: Option<usize>,
     is_plain_http: bool,
     /// What was found at each step that has passed. May be empty.
-    facts: [String; 4],
+    facts: [String; 5],
     error: String,
     /// Why the test was not run.
     refusal: Option<PageError>,
@@ -111,10 +113,16 @@ impl TestResult {
         Ok(Html(TestUpdate { headline: self.headline(name), test: self }.render()?).into_response())
     }
 
-    /// The steps with their numbers. Plain HTTP has no certificate, unless it redirects to one that fails.
+    /// The steps with their numbers. Plain HTTP has no certificate, unless it redirects to one that fails. Layers are tested
+    /// only after a pull.
     fn steps(&self) -> Vec<(usize, [&'static str; 3])> {
         let has_certificate = !self.is_plain_http || self.passed == Some(CERTIFICATE);
-        STEPS.into_iter().enumerate().filter(|(step, _)| *step != CERTIFICATE || has_certificate).collect()
+        let applies = |step: usize| match step {
+            CERTIFICATE => has_certificate,
+            LAYERS => self.passed == Some(LAYERS) || self.fact(&LAYERS).is_some(),
+            _ => true,
+        };
+        STEPS.into_iter().enumerate().filter(|(step, _)| applies(*step)).collect()
     }
 
     fn fact(&self, step: &usize) -> Option<&String> {
@@ -137,6 +145,7 @@ impl TestResult {
             REGISTRY => format!("{name} does not answer as a registry."),
             SIGN_IN if self.error.contains(NOT_RENEWED) => format!("{name} gets no password with these settings."),
             SIGN_IN => format!("{name} refuses this sign-in."),
+            LAYERS => format!("{name} lets us in, but its layers do not arrive."),
             _ => format!("{name} answers and lets us in."),
         })
     }
@@ -147,19 +156,21 @@ pub async fn test_saved(visit: &Visit, id: u64) {
     drop(visit.api.call(v4::TEST_UPSTREAM.id(id).fields(&ConnectionTestFields::default())).await);
 }
 
-fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 4] {
+fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 5] {
     let end = details.certificate_expires_at.as_ref().map(|end| visit.clock.format(timestamp(end), "until %-d %B %Y"));
     [
         details.address.as_ref().map(|address| format!("to {address}")).unwrap_or_default(),
         end.unwrap_or_default(),
         format!("/v2/ answers in {}", format::seconds(details.response_ms.max(1) as f64 / 1000.0)),
         String::new(),
+        details.layer_host.as_ref().map(|host| format!("from {host}")).unwrap_or_default(),
     ]
 }
 
 /// The API reports an answer of the upstream as `401 - Unauthorized`.
 fn steps_before(error: &str) -> usize {
     match error.split_once(" - ").and_then(|(status, _)| status.parse::<u16>().ok()) {
+        _ if error.starts_with(LAYERS_BLOCKED) => LAYERS,
         Some(401 | 403) => SIGN_IN,
         Some(_) => REGISTRY,
         None if error.contains("certificate is not accepted") => CERTIFICATE,
@@ -179,6 +190,7 @@ mod tests {
             ("Connection failed: its certificate is not accepted: no trusted authority has signed it", CERTIFICATE),
             ("404 - Not Found", REGISTRY),
             ("401 - Unauthorized", SIGN_IN),
+            (&format!("{LAYERS_BLOCKED} cdn.example: its certificate is not accepted"), LAYERS),
         ] {
             assert_eq!(steps_before(error), step, "{error}");
         }

@@ -376,7 +376,8 @@ impl Findings<'_> {
         freshness: api::Freshness,
     ) -> Option<Time> {
         let view = self.registry.upstream(upstream)?;
-        let validity = call.services.client.validity(view, entry.checked_at, call.common.clock.now());
+        let validity =
+            call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.common.clock.now());
         // Once the upstream no longer has the tag, every pull asks it again.
         let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
         // A new password, or an image that the upstream has deleted, ends the validity early.

@@ -1,0 +1,25 @@
+//! Where the identity of a machine at AWS comes from, for buckets and for registries.
+
+use object_store::aws::AmazonS3Builder;
+
+/// The library's settings from the environment, with the metadata service that the variables of the AWS SDKs name.
+pub fn aws_from_environment() -> AmazonS3Builder {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let is_ipv6 =
+        variable("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE").is_some_and(|mode| mode.eq_ignore_ascii_case("ipv6"));
+    let builder = AmazonS3Builder::from_env();
+    match variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
+        Some(endpoint) => builder.with_metadata_endpoint(endpoint.trim_end_matches('/')),
+        None if is_ipv6 => builder.with_metadata_endpoint("http://[fd00:ec2::254]"),
+        None => builder,
+    }
+}
+
+/// What to do if a request has failed, and `text` shows that it was the one for a session of the metadata service. The response to
+/// that request has a hop limit, so by default it does not reach a container.
+pub fn hop_limit_advice(text: &str) -> Option<&'static str> {
+    text.contains("/latest/api/token").then_some(
+        "no credentials were found: set them, or run on an instance that has a role; a container there needs a hop limit of 2, \
+         which `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2` sets",
+    )
+}
