@@ -68,6 +68,8 @@ pub enum ClientError {
         "the connection test failed: {0}; `roadstead upstream update` corrects the address, the credentials or the authority"
     )]
     ConnectionTest(String),
+    #[error("the connection test failed: {0}")]
+    LayersBlocked(String),
     #[error(
         "the upstream was not added, because its connection test failed: {0}; correct that, or add it anyway with --no-test"
     )]

@@ -119,6 +119,10 @@ async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("0.last"), "invented").unwrap();
     }
+    // No user may read this file, so it behaves like an object that the store has archived.
+    let unreadable = world.data("blobs/backups/2001-01-01T000000Z");
+    std::fs::create_dir(&unreadable).unwrap();
+    std::os::unix::fs::symlink("/proc/sys/vm/drop_caches", unreadable.join("0.last")).unwrap();
     let before = written();
     until("backups are still written", || written() >= before + 3).await;
     assert!(server.stop().logged.contains("the secret key does not open"));

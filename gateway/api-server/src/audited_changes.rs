@@ -43,7 +43,8 @@ pub(super) fn tried(group: GroupId, stored: Option<(UpstreamId, &str)>, at: &Ori
 
 /// Each rule has its message: a change may concern only that, and the rule may be gone in a week.
 pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChanges> {
-    RuleChanges::between(before, after, |rule| {
+    let only_warns = |rule: &Rule| rule.effect == Effect::Warn;
+    RuleChanges::between(before, after, only_warns, |rule| {
         let advice =
             rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace).map(|image| format!("use {image}"));
         let message: Vec<String> = rule.reason.iter().map(ToString::to_string).chain(advice).collect();

@@ -10,7 +10,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
 use roadstead_access::authorization::Permit;
 use roadstead_base::metrics::PullMetrics;
-use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::fetch::prefetch::{Prefetcher, Scope};
 use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::shared_layers::SharedContent;
 use roadstead_cache::steering::{ServeError, Served, Steering};
@@ -82,6 +82,11 @@ impl ManifestResponder<'_> {
         let entry = EntryRef { upstream: resolved.upstream, repository, reference: reference.clone() };
         let digest = entry.reference.digest().copied();
         let manifest = resolved.manifest;
+        let is_unchanged = not_modified(headers, &manifest.content_headers);
+        if let Some(prefetcher) = self.prefetcher {
+            let scope = if is_unchanged || method == Method::HEAD { Scope::StoredBlobs } else { Scope::AllBlobs };
+            prefetcher.manifest_served(permit, resolved.upstream, &manifest, scope);
+        }
         let head = ResponseHead {
             content_headers: manifest.content_headers,
             media_type: None,
@@ -91,7 +96,7 @@ impl ManifestResponder<'_> {
             immutable: digest.is_some(),
             age: resolved.age,
         };
-        let mut response: Response = if not_modified(headers, &head.content_headers) {
+        let mut response: Response = if is_unchanged {
             self.usage.record_revalidation(permit.group(), entry);
             unchanged(&head)
         } else if method == Method::HEAD {
@@ -104,9 +109,6 @@ impl ManifestResponder<'_> {
                 Some(ranges) => part(ranges, size)?,
             };
             self.usage.record_download(permit.group(), entry);
-            if let Some(prefetcher) = self.prefetcher {
-                prefetcher.manifest_served(permit, resolved.upstream, &manifest.bytes, &manifest.prefetch_due);
-            }
             if let Some(digest) = &digest {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));
             }

@@ -205,18 +205,18 @@ async fn maintainers_see_the_pulls_of_another_group_from_their_open_registry() {
 }
 
 #[tokio::test]
-async fn a_change_of_rules_names_the_first_ten_that_it_adds_and_removes() {
+async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes() {
     let (world, _) = with_image(World::start().await, &[1000]).await;
     for numbers in [0..2, 1..14] {
         let rules: Vec<Value> =
-            numbers.map(|number| json!({"effect": "deny", "image": format!("a{number}")})).collect();
-        let request = reqwest::Client::new().put(format!("{}/api/v1/upstreams/1/rules", world.base()));
+            numbers.map(|number| json!({"effect": "warn", "image": format!("a{number}")})).collect();
+        let request = reqwest::Client::new().patch(format!("{}/api/v1/registries/1", world.base()));
         let request = request.header("private-token", ADMIN).body(json!({"rules": rules}).to_string());
         assert_eq!(request.send().await.unwrap().status(), 200);
     }
-    let added: Vec<String> = (2..12).map(|number| format!("deny a{number}")).collect();
+    let added: Vec<String> = (2..12).map(|number| format!("warn a{number}")).collect();
     let found_records = records(&world, "kind=change", 2).await;
-    assert_eq!(found_records[0]["rules"], json!({"added": added, "removed": ["deny a0"], "more": 2}));
+    assert_eq!(found_records[0]["rules"], json!({"added": added, "removed": ["warn a0"], "more": 2}));
 }
 
 #[tokio::test]

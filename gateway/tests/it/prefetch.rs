@@ -384,6 +384,21 @@ async fn a_base_layer_that_is_still_downloading_here_or_at_another_gateway_is_re
 }
 
 #[tokio::test]
+async fn an_image_with_two_names_is_complete_under_both_also_if_the_client_has_its_manifest() {
+    let world = World::start().await.prefetching(4).await;
+    let image = pushed(&world, "a", 1, &[1000]);
+    world.upstream().push("b", "x", &image);
+    pull_manifest(&world, "a", "x").await;
+    settle_all(&world, &image).await;
+    assert_eq!(world.head(&manifest("b", "x")).await.status, 200);
+    wait_for_outcome(&world, "shared", 2).await;
+    world.upstream().stop().await;
+    for part in image.blobs() {
+        assert_eq!(world.get(&blob("b", part.digest())).await.digest(), part.digest());
+    }
+}
+
+#[tokio::test]
 async fn a_later_pull_repeats_a_prefetch_that_has_failed() {
     let world = World::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000]);

@@ -11,8 +11,14 @@ use super::namespace::Namespace;
 use crate::configuration::prefix::BY_NUMBER;
 use crate::configuration::registry::RegistryId;
 
-/// Options of pull commands that take no value. The word after any other option may be a password.
-const SWITCHES: [&str; 12] = [
+/// Options of `pull` and `run` that take no value. The word after any other option may be a password.
+const SWITCHES: [&str; 18] = [
+    "--rm",
+    "--privileged",
+    "-d",
+    "-i",
+    "-it",
+    "-t",
     "--all",
     "--all-platforms",
     "--all-tags",

@@ -159,18 +159,22 @@ impl Backups {
         self.foreign.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn is_own(&self, backup: &Backup) -> Result<bool, BackupError> {
+    /// A backup that cannot be read now is tried again: the store may fail, or have archived the object.
+    async fn is_own(&self, backup: &Backup) -> bool {
         if self.foreign().contains(&backup.name) {
-            return Ok(false);
+            return false;
         }
         match check_key(&self.owner.store, &self.keyring, backup).await {
+            Ok(()) => return true,
             Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
                 warn!(backup = %backup.name, "the secret key does not open a backup in the store; it does not count");
                 self.foreign().insert(backup.name);
-                Ok(false)
             }
-            checked => checked.map(|()| true),
+            Err(error) => {
+                warn!(backup = %backup.name, %error, "a backup in the store cannot be read; it does not count")
+            }
         }
+        false
     }
 
     async fn find_newest(&self) -> Result<(), BackupError> {
@@ -179,7 +183,7 @@ impl Backups {
         self.foreign().retain(|name| listed.contains(name));
         let mut newest = 0;
         for backup in usable(&backups, self.clock.now()) {
-            if self.newest() == Some(backup.name.time()) || self.is_own(backup).await? {
+            if self.newest() == Some(backup.name.time()) || self.is_own(backup).await {
                 newest = backup.name.time().0;
                 break;
             }
@@ -205,12 +209,14 @@ impl Backups {
         let backups = self.owner.store.backups().await?;
         let mut own = Vec::new();
         for backup in usable(&backups, self.clock.now()) {
-            if self.is_own(backup).await? {
+            if self.is_own(backup).await {
                 own.push(backup);
             }
         }
         for backup in unneeded(&backups, &own) {
-            self.owner.store.delete(backup).await?;
+            if let Err(error) = self.owner.store.delete(backup).await {
+                warn!(backup = %backup.name, %error, "an old backup cannot be deleted");
+            }
         }
         Ok(())
     }

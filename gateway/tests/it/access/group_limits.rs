@@ -52,6 +52,15 @@ async fn the_rules_of_a_record_are_cut() {
 }
 
 #[tokio::test]
+async fn other_rules_in_the_same_change_hide_no_rule_that_decides_access() {
+    let mut office = ManagementWorld::open().await;
+    let rules: Vec<_> = (0..12).map(|number| json!({ "effect": "deny", "image": format!("a/{number}") })).collect();
+    office.maintainer().patch(REGISTRY, json!({ "rules": rules })).await;
+    office.maintainer().patch(REGISTRY, long_rules("warn", 0)).await;
+    assert_eq!(changes(&mut office).await[0]["rules"]["removed"][11], "deny a/11");
+}
+
+#[tokio::test]
 async fn changes_of_access_keep_their_values_after_a_flood_of_other_changes() {
     let mut office = with_small_log().await;
     for round in 0..60 {

@@ -136,29 +136,34 @@ pub struct FieldChange {
     pub new: Option<String>,
 }
 
-/// Bounds the size of a record.
-const NAMED_RULES_MAX: usize = 10;
+/// Bounds the size of a record that changes no access.
+const WARNINGS_MAX: usize = 10;
 
 /// The difference between two lists of rules. A rule whose reason has changed is in both lists.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct RuleChanges {
-    /// The first ten added rules, such as `deny library/python:2*`.
+    /// The added rules, such as `deny library/python:2*`. Of `warn` rules, only the first ten.
     pub added: Vec<String>,
-    /// The first ten removed rules.
+    /// The removed rules. Of `warn` rules, only the first ten.
     pub removed: Vec<String>,
-    /// How many further rules are added or removed.
+    /// How many further `warn` rules are added or removed.
     pub more: u64,
 }
 
 impl RuleChanges {
     /// `None` if both lists have the same rules.
-    pub fn between<T: PartialEq>(before: &[T], after: &[T], text: impl Fn(&T) -> String) -> Option<Self> {
+    pub fn between<T: PartialEq>(
+        before: &[T],
+        after: &[T],
+        only_warns: impl Fn(&T) -> bool,
+        text: impl Fn(&T) -> String,
+    ) -> Option<Self> {
         let mut more = 0;
         let [added, removed] = [(after, before), (before, after)].map(|(rules, others)| {
-            let mut only_here = rules.iter().filter(|rule| !others.contains(rule));
-            let named: Vec<String> = only_here.by_ref().take(NAMED_RULES_MAX).map(&text).collect();
-            more += only_here.count() as u64;
-            named
+            let (warnings, others): (Vec<&T>, Vec<&T>) =
+                rules.iter().filter(|rule| !others.contains(rule)).partition(|rule| only_warns(rule));
+            more += warnings.len().saturating_sub(WARNINGS_MAX) as u64;
+            others.into_iter().chain(warnings.into_iter().take(WARNINGS_MAX)).map(&text).collect::<Vec<_>>()
         });
         (!added.is_empty() || !removed.is_empty()).then_some(Self { added, removed, more })
     }

@@ -14,15 +14,17 @@ const REMEMBERED_MAX: usize = 32;
 // All phrases are in lower case.
 
 /// What the errors of clients have, and those of other programs rarely.
-const CLIENT_PHRASES: [&str; 8] = [
+const CLIENT_PHRASES: [&str; 10] = [
     "error response from daemon",
     "error pulling",
     "copying system image",
     "unexpected http status",
     "failed to copy:",
-    "/v2/",
-    "layer",
-    "blob",
+    "/v2/\"",
+    "/v2/:",
+    " layer",
+    "reading blob",
+    "fetching blob",
 ];
 /// Errors that end a build or a job.
 const FINAL_ERRORS: [&str; 4] = ["failed to solve", "error building image", "creating build container", "job failed"];
@@ -104,6 +106,14 @@ pub(super) fn reduced(text: &str) -> Option<String> {
     }
 }
 
+/// Removes the control sequences of terminals (ECMA-48, section 5.4).
+pub(super) fn without_colours(text: &str) -> String {
+    let mut parts = text.split("\u{1b}[");
+    let first = parts.next();
+    let rest = parts.filter_map(|part| Some(part.split_once(|char: char| char.is_ascii_alphabetic())?.1));
+    first.into_iter().chain(rest).collect()
+}
+
 fn marks(images: &[ImageReference]) -> String {
     images.iter().map(|image| format!("(image {image}) ")).collect()
 }
@@ -144,6 +154,10 @@ impl Log {
 
         if has_any(&lower, &PAST_ALL_PULLS) && !is_certain && !has_id {
             self.settle_all();
+        } else if lower.ends_with("+ true") || lower.ends_with("+ :") {
+            // A shell with `set -x` prints the second half of `|| true` in this way.
+            let survived = self.failures.pop().map(|failure| failure.images).unwrap_or_default();
+            self.do_without(survived);
         } else if let Some((command, other)) = line.split_once("|| ")
             && command.contains(" pull ")
             && !other.starts_with("exit")
@@ -176,8 +190,7 @@ impl Log {
     /// GitLab prints each command after `$ `, and ends a script at the first one that fails.
     fn read_script(&mut self, line: &str) {
         self.is_in_script = line.contains("\"step_script\"") || (self.is_in_script && !line.contains("after_script"));
-        // A colour may come first.
-        if line.starts_with("$ ") || line.contains(";1m$ ") {
+        if line.starts_with("$ ") {
             self.may_fail = false;
             if self.is_in_script {
                 self.settle_all();

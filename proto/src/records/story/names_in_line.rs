@@ -102,7 +102,7 @@ fn words_of(line: &str) -> Vec<Word<'_>> {
         let word = Word { text, is_quoted, has_punctuation: piece.trim_end() != text };
         match text.split_once('=').unwrap_or((text, "")) {
             _ if text.is_empty() || std::mem::take(&mut is_value) => {}
-            ("image" | "ref" | "--image" | "--cache-from", value) => {
+            ("image" | "imageName" | "ref" | "--image" | "--cache-from", value) => {
                 words.push(Word { text: "image", is_quoted: false, ..word });
                 words.extend((!value.is_empty()).then_some(Word { text: value, ..word }));
             }
@@ -139,7 +139,8 @@ fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
         }
         _ if text.contains("://") => None,
         // A step of a build, such as `Step 1/4 : FROM alpine`.
-        (step, "FROM") if step.contains('/') => parse(text),
+        (step, "FROM") if step.contains('/') || step.is_empty() => parse(text),
+        ("docker" | "podman" | "nerdctl", "run" | "create") => parse(text),
         // `invalid from flag value` is `COPY --from=IMAGE` in Docker's legacy builder.
         ("flag", "value") | ("denied", "for") => parse(text),
         (_, before) if is_before_image(before) && (is_quoted || text.contains([':', '/'])) => parse(text),
@@ -161,6 +162,12 @@ fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
         _ if image.namespace.is_some() => true,
         _ if !word.text.starts_with(char::is_alphabetic) => false,
         _ if word.text.contains('/') => image.reference.is_some() || word.has_punctuation,
+        // As in `mssql:2019: not found`.
+        Some(_)
+            if word.has_punctuation && matches!((next.text, last.text), ("not", "found") | ("manifest", "unknown")) =>
+        {
+            true
+        }
         // Neither a file with a line number nor a host with a port.
         Some((name, tag)) => !name.contains('.') && !tag.parse::<u16>().is_ok_and(|port| port == 80 || port >= 443),
         None => {

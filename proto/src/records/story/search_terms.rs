@@ -44,6 +44,7 @@ fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 impl SearchTerms {
     /// Reads a client's output, a pull command, an image, a digest or a request id.
     pub fn of(text: &str) -> Self {
+        let text = client_log::without_colours(text);
         let text = text.trim();
         let word = Some(text).filter(|text| !text.contains(char::is_whitespace));
         let in_command = Some(without_command(text)).filter(|_| !text.contains('\n'));

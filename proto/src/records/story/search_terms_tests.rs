@@ -13,7 +13,7 @@ fn expanded(text: &str) -> String {
 }
 
 /// What clients print, and the terms in it.
-const TEXTS: [(&str, &str); 21] = [
+const TEXTS: [(&str, &str); 22] = [
     ("Error response from daemon: received unexpected HTTP status: 502 Bad Gateway", "502 bad gateway"),
     ("received unexpected HTTP status: 504 Gateway Timeout (request 1f)", "(request 1f) 504 gateway timeout"),
     (
@@ -51,6 +51,7 @@ const TEXTS: [(&str, &str); 21] = [
         r#"Error response from daemon: Get "https://registry-1.docker.io/v2/": dial tcp: no such host"#,
         "registry-1.docker.io /v2/: connection refused",
     ),
+    ("mssql:2019: manifest unknown", "(image mssql:2019) manifest unknown"),
     ("#", "(digest #)"),
     ("alpine", "(request alpine) (image alpine)"),
     ("nothing of interest", ""),
@@ -111,6 +112,9 @@ fn other_programs_and_pulls_that_work_change_no_terms() {
     for failure in [NOT_FOUND, FAILED, "failed to register layer: no space left on device"] {
         for noise in [
             "cp: No space left on device",
+            "sh: 1: player: not found",
+            "curl https://api.example.com/v2/users: 404 Not Found",
+            "blob upload: 404 Not Found",
             "Uploading artifacts to coordinator... 503 Service Unavailable",
             "1: Pulling from ~/b\n0a1b: Retrying in 1 second\n0a1b: Pull complete\n/bin/sh: codecov: not found",
         ] {
@@ -223,6 +227,10 @@ fn an_image_is_found_in_any_form() {
         ("Retrieving image nginx from registry c\nerror building image: ", "nginx"),
         ("Error response from daemon: manifest for nginx not found: ", "nginx"),
         ("Error: nginx:1: ", "nginx:1"),
+        ("$ docker run --rm nginx\ndocker: Error response from daemon: ", "nginx"),
+        ("FROM nginx:1\nError response from daemon: ", "nginx:1"),
+        ("RemoteDockerImage(imageName=nginx:1, policy=always) ", "nginx:1"),
+        ("Error: \u{1b}[31mnginx:1\u{1b}[0m: ", "nginx:1"),
         ("ERROR: failed to solve: nginx: ", "nginx"),
         (" nginx Pulling\nError response from daemon: ", "nginx"),
         ("Error: 'team/app': ", "team/app"),
@@ -248,6 +256,7 @@ fn an_error_that_the_client_survived_is_no_cause() {
         "3 ERROR: failed to configure registry cache importer: c.example/t/a:cache: not found",
         "INFO[0001] Checking for cached layer c.example/t/a:9f...\nINFO[0001] No cached layer found: MANIFEST_UNKNOWN",
         "$ docker pull $IMAGE || true\nError response from daemon: manifest for t/a:1 not found: manifest unknown",
+        "+ docker pull t/a:1\nError response from daemon: manifest unknown\n+ true",
         "manifest for t/a:1 not found: manifest unknown (request 2e)\n$ docker build --cache-from t/a:1 .",
         "level=info msg=\"trying next host\" error=\"GET https://c/v2/t/a/manifests/1: 502 Bad Gateway\"\ndone",
         "WARN[0001] Failed, retrying in 1s ... (1/3). Error: docker://t/a:1: 502 Bad Gateway\ndone",

@@ -269,7 +269,13 @@ pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(
                 String::new()
             };
             say(CommandOutput::new(text, test.into_json()));
-            return error.map_or(Ok(()), |error| Err(ClientError::ConnectionTest(error)));
+            return match error {
+                None => Ok(()),
+                Some(error) if error.starts_with(roadstead_api::LAYERS_BLOCKED) => {
+                    Err(ClientError::LayersBlocked(error))
+                }
+                Some(error) => Err(ClientError::ConnectionTest(error)),
+            };
         }
         Task::Rules { upstream, rules } => {
             let upstream = identify::<FullUpstream>(api, &upstream).await?;

@@ -34,10 +34,15 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
     let stored = configuration.gitlab.as_ref();
     let (url, rules) = settings.parsed(|name| find_group(&configuration, name).map(|group| group.id))?;
     let before = stored.map(|instance| instance.rules.as_slice()).unwrap_or_default();
-    let changes = RuleChanges::between(before, rules.as_slice(), |rule| {
-        let group = group_path(&configuration, rule.group).map_or_else(|| rule.group.0.to_string(), str::to_owned);
-        format!("{} as {} in group {group}", rule.project, api::Role::from(rule.role))
-    });
+    let changes = RuleChanges::between(
+        before,
+        rules.as_slice(),
+        |_| false,
+        |rule| {
+            let group = group_path(&configuration, rule.group).map_or_else(|| rule.group.0.to_string(), str::to_owned);
+            format!("{} as {} in group {group}", rule.project, api::Role::from(rule.role))
+        },
+    );
     let command = Command::PutGitLab { url, rules };
     call.refuse_if_changed(&command, if_updated_at.as_ref(), stored.map(|instance| instance.updated_at)).await?;
     let (_, configuration) = call.change_rules(command, changes).await?;

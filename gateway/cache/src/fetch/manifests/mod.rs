@@ -22,7 +22,6 @@ use tracing::{info, warn};
 
 use super::error::{FetchError, upstream_fault};
 use super::other_regions::Regions;
-use super::prefetch::due::PrefetchDue;
 use super::record::{RecordTarget, Recorder, UnstoredManifest};
 use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
 use crate::metadata_cache::{AccessibleContent, MetadataCache};
@@ -46,7 +45,6 @@ pub struct Manifest {
     pub digest: Digest,
     pub bytes: Bytes,
     pub content_headers: ContentHeaders,
-    pub prefetch_due: PrefetchDue,
     /// See `roadstead_base::oci::manifest::is_image`.
     pub is_image: bool,
     /// When its content access was first recorded.
@@ -58,7 +56,6 @@ pub struct Manifest {
 struct CachedManifest {
     bytes: Bytes,
     content_headers: ContentHeaders,
-    prefetch_due: PrefetchDue,
     is_image: bool,
 }
 
@@ -134,36 +131,23 @@ impl Manifests {
         if known.access.kind != ContentKind::Manifest {
             return None;
         }
-        let CachedManifest { bytes, mut content_headers, prefetch_due, is_image } = self.memory.0.get(digest)?;
+        let CachedManifest { bytes, mut content_headers, is_image } = self.memory.0.get(digest)?;
         let media_type = known.access.media_type.as_str();
         // Another upstream may state another media type for the same bytes.
         if content_headers.media_type() != media_type {
             content_headers = ContentHeaders::of(digest, media_type, Some(bytes.len() as u64));
         }
-        Some(Manifest {
-            digest: *digest,
-            bytes,
-            content_headers,
-            prefetch_due,
-            is_image,
-            created_at: known.access.created_at,
-        })
+        Some(Manifest { digest: *digest, bytes, content_headers, is_image, created_at: known.access.created_at })
     }
 
     fn keep(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
         let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), Some(bytes.len() as u64));
-        let prefetch_due = PrefetchDue::default();
         let is_image = roadstead_base::oci::manifest::is_image(&bytes);
         self.memory.0.insert(
             digest,
-            CachedManifest {
-                bytes: bytes.clone(),
-                content_headers: content_headers.clone(),
-                prefetch_due: prefetch_due.clone(),
-                is_image,
-            },
+            CachedManifest { bytes: bytes.clone(), content_headers: content_headers.clone(), is_image },
         );
-        Manifest { digest, bytes, content_headers, prefetch_due, is_image, created_at: access.created_at }
+        Manifest { digest, bytes, content_headers, is_image, created_at: access.created_at }
     }
 
     async fn load_stored(&self, digest: &Digest, known: &AccessibleContent) -> Option<Bytes> {

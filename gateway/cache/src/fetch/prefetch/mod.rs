@@ -1,7 +1,8 @@
 //! Completes an image whose manifest was served: downloads its configuration and its layers, which the client requests next.
 //!
 //! A client does not request the layers that it already has, but the next client may need them while the upstream is unavailable. So
-//! a layer that is stored for another repository gets content access for this one.
+//! a layer that is stored for another repository gets content access for this one. After a HEAD request nothing else is done:
+//! its client has the whole image, or only checks whether a tag has moved.
 //!
 //! A prefetch is an ordinary download, with the same lease, content access and record as one that a client starts, so there is no
 //! second implementation. Only its start differs: few prefetches run at once, and only while few downloads are running. A queued blob
@@ -11,7 +12,6 @@
 //! A failed prefetch fails no pull, and a later pull of the manifest repeats it. Prefetching pauses while an upstream fails or
 //! results cannot be stored.
 
-pub mod due;
 mod select_blobs;
 
 use std::collections::HashMap;
@@ -22,12 +22,15 @@ use roadstead_access::authorization::Permit;
 use roadstead_base::config::Prefetch;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::memory::ttl_cache::Remembered;
 use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::metrics::PrefetchMetrics;
+use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::time::Monotonic;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::by_source::Circuit;
@@ -35,12 +38,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use self::due::PrefetchDue;
 use self::select_blobs::PlannedBlob;
 use super::blob_target::BlobTarget;
 use super::blobs::Blobs;
 use super::in_flight::error::DownloadError;
 use super::in_flight::{Download, DownloadState};
+use super::manifests::Manifest;
 
 /// Maximum number of queued blobs. Further ones are downloaded when a client requests them. Enough for eight images of
 /// the largest kind or fifty common ones, at some 300 bytes per blob.
@@ -49,6 +52,10 @@ const PREFETCH_QUEUE_MAX: usize = 1024;
 const PREFETCH_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 /// How long prefetching pauses after a blob could not be stored, and when an incomplete image is prefetched again.
 const PREFETCH_PAUSE: Duration = Duration::from_secs(60);
+/// When the next pull of a complete image checks it again.
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Number of manifests whose prefetch is remembered.
+const STARTED_IN_MEMORY: u64 = 100_000;
 /// The first pause while a blob is downloaded for another repository or by another gateway. It doubles.
 const FIRST_RECHECK_AFTER: Duration = Duration::from_millis(500);
 /// Number of prefetched blobs remembered as not yet requested by a client. Used for a metric.
@@ -70,6 +77,17 @@ pub struct Prefetcher {
     pauses: Mutex<HashMap<PrefetchPause, Monotonic>>,
     /// Prefetched blobs that no client has requested yet.
     unused: Cache<Digest, ()>,
+    /// The manifests whose prefetch has started, with the time of their cache entry: one that was deleted needs another prefetch.
+    started: Remembered<EntryRef, (Timestamp, Scope)>,
+}
+
+/// How much a prefetch does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// It obtains content access to blobs that are stored for another repository.
+    StoredBlobs,
+    /// It also downloads the other blobs.
+    AllBlobs,
 }
 
 struct QueuedBlob {
@@ -77,6 +95,7 @@ struct QueuedBlob {
     permit: Permit,
     view: Arc<UpstreamView>,
     blob: PlannedBlob,
+    scope: Scope,
     since: Monotonic,
 }
 
@@ -110,6 +129,7 @@ impl Prefetcher {
         let at_once = settings.at_once.get();
         Arc::new(Self {
             blobs,
+            started: Remembered::new(STARTED_IN_MEMORY, Arc::clone(&clock)),
             clock,
             metrics,
             tasks,
@@ -127,32 +147,37 @@ impl Prefetcher {
         self.stopped.cancel();
     }
 
-    /// Queues the blobs of a manifest that answers a GET, if its prefetch is due. Never waits.
-    pub fn manifest_served(
-        self: &Arc<Self>,
-        permit: &Permit,
-        upstream: UpstreamId,
-        manifest: &[u8],
-        due: &PrefetchDue,
-    ) {
-        if !due.take(&*self.clock) {
+    /// Queues the blobs of a manifest that is served, unless that was done before. Never waits.
+    pub fn manifest_served(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &Manifest, scope: Scope) {
+        let entry = EntryRef {
+            upstream,
+            repository: permit.repository().clone(),
+            reference: Reference::Digest(manifest.digest),
+        };
+        if self
+            .started
+            .get(&entry)
+            .is_some_and(|(created_at, started)| created_at == manifest.created_at && started >= scope)
+        {
             return;
         }
+        let started = (manifest.created_at, scope);
+        self.started.insert(entry.clone(), started, CHECK_AGAIN_AFTER);
         let Some(view) = permit.registry().upstream(upstream) else { return };
         let permit = permit.at(view);
         let since = self.clock.monotonic();
-        for blob in select_blobs::plan(manifest) {
+        for blob in select_blobs::plan(&manifest.bytes) {
             let Some(place) = self.queue.try_take(&view.pulling_group()) else {
-                self.finish(Outcome::Failed("full"), due);
+                self.finish(Outcome::Failed("full"), entry.clone(), started);
                 continue;
             };
-            let queued = QueuedBlob { permit: permit.clone(), view: Arc::clone(view), blob, since };
+            let queued = QueuedBlob { permit: permit.clone(), view: Arc::clone(view), blob, scope, since };
             let prefetcher = Arc::clone(self);
-            let due = due.clone();
+            let entry = entry.clone();
             self.tasks.spawn(trace::in_background(async move {
                 let outcome = prefetcher.stopped.run_until_cancelled(prefetcher.run(&queued)).await;
                 debug!(digest = %queued.blob.digest, upstream = %queued.view.label, ?outcome, "prefetch");
-                prefetcher.finish(outcome.unwrap_or(Outcome::Failed("draining")), &due);
+                prefetcher.finish(outcome.unwrap_or(Outcome::Failed("draining")), entry, started);
                 drop(place);
             }));
         }
@@ -167,9 +192,9 @@ impl Prefetcher {
         is_first
     }
 
-    fn finish(&self, outcome: Outcome, due: &PrefetchDue) {
+    fn finish(&self, outcome: Outcome, manifest: EntryRef, started: (Timestamp, Scope)) {
         if !matches!(outcome, Outcome::Done(_)) {
-            due.again_at(self.clock.monotonic().after(PREFETCH_PAUSE));
+            self.started.insert(manifest, started, PREFETCH_PAUSE);
         }
         self.metrics.ended(match outcome {
             Outcome::Done(label) | Outcome::Failed(label) => label,
@@ -194,7 +219,7 @@ impl Prefetcher {
     }
 
     async fn prefetch(&self, queued: &QueuedBlob) -> Outcome {
-        let QueuedBlob { permit, view, blob, since } = queued;
+        let QueuedBlob { permit, view, blob, scope, since } = queued;
         let Blobs { metadata, client, access, downloads, .. } = &*self.blobs;
         let repository = permit.repository();
         if metadata.cached(view, repository, &blob.digest).is_some() {
@@ -210,6 +235,10 @@ impl Prefetcher {
         };
         if !looked_up.known.is_empty() {
             return Outcome::Done("stored");
+        }
+        let may_share = looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id);
+        if *scope == Scope::StoredBlobs && !may_share {
+            return Outcome::Done("not_needed");
         }
         // A prefetch does not probe the circuit breaker either: that is left to requests that need the answer.
         if !client.is_available(view, Circuit::Blobs) || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
@@ -229,10 +258,11 @@ impl Prefetcher {
         if metadata.failures.get(view, &target.request_key()).is_some() {
             return Outcome::Done("not_here");
         }
-        if looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id) {
+        if may_share {
             match access.obtain(&target, &looked_up).await {
                 UpstreamAnswer::Here(Some(_)) => return Outcome::Done("shared"),
                 UpstreamAnswer::NotHere(_) => return Outcome::Done("not_here"),
+                UpstreamAnswer::Here(None) if *scope == Scope::StoredBlobs => return Outcome::Failed("failed"),
                 // Only a download proves that the repository has the blob.
                 UpstreamAnswer::Here(None) => {}
             }
