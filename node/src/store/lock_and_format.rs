@@ -14,9 +14,14 @@ use super::keys::{LOCK_FILE, MARKER_FILE};
 /// Held while the process uses the directory. The operating system releases it with the process, so that a crash leaves
 /// no stale lock.
 #[derive(Debug)]
-pub(crate) struct DirectoryLock(
-    #[expect(dead_code, reason = "held, never read: closing the file releases the lock")] File,
-);
+pub(crate) struct DirectoryLock(File);
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that is just being started has a copy of the descriptor.
+        drop(self.0.unlock());
+    }
+}
 
 /// Locks the directory for this process. Returns `None` if another process holds the lock.
 pub(crate) fn lock(directory: &Path) -> io::Result<Option<DirectoryLock>> {
@@ -67,4 +72,18 @@ pub(crate) fn write(directory: &Path, marker: &Marker) -> io::Result<()> {
     file.write_all(&message.encode_to_vec())?;
     file.sync_all()?;
     replace(&part, &path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_the_directory_locked() {
+        let directory = tempfile::tempdir().unwrap();
+        let held = lock(directory.path()).unwrap().unwrap();
+        let _of_a_child_process = held.0.try_clone().unwrap();
+        drop(held);
+        assert!(lock(directory.path()).unwrap().is_some());
+    }
 }
