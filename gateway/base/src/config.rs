@@ -18,6 +18,8 @@ use crate::headers::loopback_trust::is_local;
 
 /// Response headers are sent by then if the size is known. containerd gives up after 30 s without headers.
 const HEADER_DEADLINE: Duration = Duration::from_secs(10);
+/// A proxy that first downloads a layer itself gets 18 GB in this time, at 10 MB/s.
+const PREPARATION_MAX: Duration = Duration::from_secs(30 * 60);
 /// How long an unbacked spool waits for a stalled reader before the download continues without that reader.
 const SPOOL_STANDSTILL: Duration = Duration::from_secs(30);
 
@@ -130,6 +132,8 @@ pub struct Timeouts {
     pub answer: Duration,
     /// The same if a stale copy is available.
     pub stale: Duration,
+    /// How much longer than `answer` a registry that is up may take to begin a blob, while that blob is awaited.
+    pub preparation: Duration,
     /// After this time the client gets its response headers, if the size is known and the upstream has not answered
     /// yet.
     pub headers: Duration,
@@ -148,6 +152,7 @@ impl Default for Timeouts {
         Self {
             answer: limits::UPSTREAM_HEADER_TIMEOUT,
             stale: limits::UPSTREAM_STALE_DEADLINE,
+            preparation: PREPARATION_MAX,
             headers: HEADER_DEADLINE,
             standstill: SPOOL_STANDSTILL,
             takeover: TAKEOVER_AFTER,

@@ -23,6 +23,7 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCTET_STREAM;
 use roadstead_proto::image::name::Reference;
+use roadstead_proto::limits;
 use roadstead_records::statistics::UsageLog;
 
 use super::bucket_redirect::{self, RedirectRequest};
@@ -118,7 +119,11 @@ impl BlobResponder<'_> {
             source.promise_size(size);
         }
         let Some(size) = source.size else { return Ok(Selection::Whole) };
-        range::select(Some(ranges), size).map_err(|range::Unsatisfiable| PullError::Range { size })
+        let selection = range::select(Some(ranges), size).map_err(|range::Unsatisfiable| PullError::Range { size })?;
+        // After a 206 for `bytes=0-`, containerd requests the rest in parts. They cannot arrive sooner than the download, and if
+        // there is no room to keep the blob, each of them downloads it again.
+        let is_large_download = source.object().is_none() && size > limits::SPOOL_MEMORY_PER_DOWNLOAD;
+        Ok(if is_large_download && selection == Selection::Part(0..size) { Selection::Whole } else { selection })
     }
 
     /// The response with the selected part of a blob. `whole` is the head for all of it.

@@ -1,14 +1,16 @@
 //! One download serves any number of clients, whatever they do.
 
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use reqwest::Method;
+use roadstead_base::config::Timeouts;
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{self, Effect, Fault, Kind};
 use roadstead_proto::limits;
 
-use crate::support::world::{World, blob, manifest, read};
+use crate::support::world::{World, blob, eventually, manifest, pause_time, read};
 
 fn hang(after: u64) -> Fault {
     Fault::new(Effect::Hang { after }).on(Kind::BlobGet)
@@ -219,4 +221,58 @@ async fn a_slow_client_of_a_download_gets_no_bytes_that_were_changed_in_the_stor
     }
     assert_ne!(received.get(AT..AT + FORGED.len()), Some(FORGED));
     assert_eq!(world.get(&blob("a", layer)).await.digest(), layer, "its next attempt succeeds");
+}
+
+#[tokio::test]
+async fn a_proxy_that_sends_a_layer_only_when_it_has_all_of_it_is_waited_for_and_not_paused() {
+    pause_time();
+    let timeouts = Timeouts { headers: Duration::from_millis(10), ..Timeouts::default() };
+    let auth = registry::Auth::Basic(registry::Credentials::new("user", "secret"));
+    let world = World::with_timeouts_and_settings(
+        vec![registry::Config { auth, ..Default::default() }],
+        timeouts,
+        |settings| {
+            settings[0].credentials = Some(World::credentials("user", "secret"));
+        },
+    )
+    .await;
+    let slow = Image::builder(1).layers(&[100_000; 12]).build();
+    let ready = Image::builder(2).layers(&[1000]).build();
+    world.upstream().push("slow", "x", &slow);
+    world.upstream().push("ready", "x", &ready);
+    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet).in_repository("slow")]);
+    world.get(&manifest("slow", "x")).await;
+    let (awaited, abandoned) = slow.layers().split_at(6);
+    let mut bodies = Vec::new();
+    for layer in awaited {
+        bodies.push((layer.digest(), world.begin(&blob("slow", layer.digest())).await));
+    }
+    for layer in abandoned {
+        drop(world.begin(&blob("slow", layer.digest())).await);
+    }
+
+    eventually("the downloads without a client have timed out", async || {
+        world.metrics().await.contains("roadstead_downloads_running 6\n")
+    })
+    .await;
+    let layer = ready.layers()[0].digest();
+    assert_eq!(world.get(&blob("ready", layer)).await.digest(), layer);
+    world.upstream().release();
+    for (layer, body) in bodies {
+        assert_eq!(digest_of(&read(body).await.unwrap()), layer);
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_would_pull_a_download_in_parts_gets_it_whole() {
+    let world = World::start().await;
+    let image = Image::builder(1).layers(&[limits::SPOOL_MEMORY_PER_DOWNLOAD + 1]).build();
+    world.upstream().push("a", "x", &image);
+    let layer = image.layers()[0].digest();
+    let first_part = async || world.request(Method::GET, &blob("a", layer), &[("range", "bytes=0-")]).await;
+
+    let cold = first_part().await;
+    assert_eq!((cold.status.as_u16(), cold.digest().as_str()), (200, layer));
+    world.settle(layer).await;
+    assert_eq!(first_part().await.status.as_u16(), 206);
 }

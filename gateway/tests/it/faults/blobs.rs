@@ -54,6 +54,9 @@ lines! {
     ranges_are_ignored => case("`Range` is ignored when the download is resumed")
         .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), Fault::new(Effect::IgnoreRange)])
         .requests(gets(2)).sending_at_most(150),
+    ranges_are_refused => case("400 three times when the download is resumed, so that it begins again")
+        .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), status(400, "UNSUPPORTED").skip(1).times(3), on_get(Effect::WrongRange { by: 10 })])
+        .requests(gets(5)).sending_at_most(150),
     another_range_is_sent => case("a range other than the requested one is sent, once")
         .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), on_get(Effect::WrongRange { by: 10 }).skip(1).times(1)])
         .requests(gets(3)),
@@ -83,9 +86,11 @@ lines! {
     every_connection_is_dropped => case("every connection is dropped before the answer")
         .with_faults([on_get(Effect::Disconnect)]).expect(ClientResult::Error(502, "UNAVAILABLE")).requests(gets(2)),
     no_answer => case("no answer at all")
-        .with_faults([on_get(Effect::Hold)]).short_timeouts().expect(ClientResult::Error(504, "UNAVAILABLE")),
+        .with_faults([on_get(Effect::Hold)]).short_timeouts()
+        .requests([(Kind::BlobGet, 1), (Kind::Ping, 1)]).expect(ClientResult::Error(504, "UNAVAILABLE")),
     no_answer_after_the_manifest => case("no answer at all")
-        .with_faults([on_get(Effect::Hold)]).short_timeouts().pull(Pull::LayerOfManifest).expect(ClientResult::Interrupted),
+        .with_faults([on_get(Effect::Hold)]).short_timeouts().pull(Pull::LayerOfManifest)
+        .requests([(Kind::BlobGet, 1), (Kind::Ping, 1)]).expect(ClientResult::Interrupted),
     a_server_error => case("500").with_faults([status(500, "UNKNOWN")]).expect(ClientResult::Error(502, "UNAVAILABLE")),
     an_outage_in_the_middle => case("503 twice when the download is resumed")
         .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), status(503, "UNAVAILABLE").skip(1).times(2)])

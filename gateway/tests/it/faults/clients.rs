@@ -63,7 +63,7 @@ pub(super) fn documented_faults() -> (&'static str, Vec<DocumentedFault>) {
             "all disks are full, and the only client disconnects",
             "–",
             "nothing",
-            "1 blob GET, cancelled after the stall timeout",
+            "1 blob GET, cancelled",
         ),
     ];
     ("Clients", lines)

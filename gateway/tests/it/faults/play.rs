@@ -277,6 +277,7 @@ impl Case {
             TimeoutKind::Short => {
                 let little = Timeouts {
                     answer: SHORT_TIMEOUT,
+                    preparation: SHORT_TIMEOUT,
                     headers: SHORT_TIMEOUT / 2,
                     standstill: SHORT_TIMEOUT,
                     ..timeouts

@@ -278,6 +278,12 @@ impl CredentialGuard {
         }
     }
 
+    /// Whether the credentials were accepted so recently that they have hardly changed since.
+    pub(crate) fn has_just_accepted(&self, account: &UpstreamAccount) -> bool {
+        let accepted = self.attempts.get_or_default(&account.source).state().accepted;
+        accepted.is_some_and(|(at, _)| self.clock.monotonic().since(at) <= QUIET)
+    }
+
     pub(crate) fn record_accepted(&self, account: &UpstreamAccount) {
         let attempts = self.attempts.get_or_default(&account.source);
         let mut state = attempts.state();

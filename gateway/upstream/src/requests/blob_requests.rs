@@ -18,6 +18,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::RepositoryName;
 
+use super::deadline::preparation::Preparation;
 use super::headers::{content_length, header};
 use super::send::{FinalHop, Purpose, UpstreamRequest};
 use crate::client::UpstreamClient;
@@ -51,8 +52,10 @@ pub async fn get(
     digest: &Digest,
     offset: u64,
     deadline: &Deadline,
+    preparation: Preparation<'_>,
 ) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
     let mut request = UpstreamRequest::get("blob_get", repository, format!("blobs/{digest}"), deadline);
+    request.preparation = Some(preparation);
     if offset > 0 {
         let range = HeaderValue::from_str(&format!("bytes={offset}-"))
             .map_err(|_| UpstreamFault::BadAnswer("the Range header cannot be built".to_owned()))?;

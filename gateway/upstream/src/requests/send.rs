@@ -1,8 +1,11 @@
 //! One request for content: authenticates by challenge, follows redirects and reads the response.
 
+use std::convert::Infallible;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -15,9 +18,11 @@ use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::upstream::Origin;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
+use tokio::sync::Notify;
 
 use super::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
 use super::deadline::Deadline;
+use super::deadline::preparation::Preparation;
 use super::named_host::host_of;
 use super::redirect::{self, RedirectChain, is_redirect};
 use super::response_body::TrackedBody;
@@ -27,6 +32,9 @@ use crate::authentication::sign_in::{SignIn, ping};
 use crate::client::{Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::health::by_source::Circuit;
+
+/// How long the request for a blob keeps its slot, if the password has just been accepted.
+const ACCEPTED_PASSWORD_WAIT: Duration = Duration::from_millis(250);
 
 type RequestResult = Result<UpstreamAnswer<HttpResponse>, UpstreamFault>;
 
@@ -60,6 +68,10 @@ pub(super) struct UpstreamRequest<'a> {
     pub(super) query: Option<String>,
     pub(crate) headers: HeaderMap,
     deadline: &'a Deadline,
+    /// Set for the download of a blob.
+    pub(super) preparation: Option<Preparation<'a>>,
+    /// Notified when the registry turns out to prepare the blob.
+    is_preparing: Notify,
     /// Set once the content is found.
     pub(super) final_hop: OnceLock<FinalHop>,
     /// Set once a redirect has led to another origin.
@@ -84,6 +96,8 @@ impl<'a> UpstreamRequest<'a> {
             query: None,
             headers,
             deadline,
+            preparation: None,
+            is_preparing: Notify::new(),
             final_hop: OnceLock::new(),
             is_redirected: AtomicBool::new(false),
         }
@@ -125,23 +139,36 @@ impl<'a> UpstreamRequest<'a> {
                 counter.paused();
                 trace::step(|| fault.step(name));
             })?;
-            let time_left = self.deadline.remaining();
+            let used_before = self.deadline.used();
             // The token endpoint has a timeout of its own, because other requests may wait for the same token.
-            let mut answer = self.deadline.limit(self.exchange(client, view)).await.flatten();
-            let waited = time_left.saturating_sub(self.deadline.remaining());
+            let mut exchange = pin!(self.deadline.limit(self.exchange(client, view)));
+            let (answer, breaker_guard) = tokio::select! {
+                biased;
+                () = self.is_preparing.notified() => {
+                    // If this is the probe of a half-open breaker, the next request probes.
+                    drop(breaker_guard);
+                    (exchange.await, None)
+                }
+                answer = &mut exchange => (answer, Some(breaker_guard)),
+            };
+            let mut answer = answer.flatten();
+            let waited = self.deadline.used().saturating_sub(used_before);
             if matches!(answer, Ok(_) | Err(UpstreamFault::Timeout(_))) {
                 client.metrics.waited_for_headers(view.upstream.id, waited);
             }
             counter.answered(self.kind, &mut answer, waited);
-            match &mut answer {
-                Err(fault) if !self.counts_against_upstream(fault) => drop(breaker_guard),
+            match (&mut answer, breaker_guard) {
+                (_, None) => {}
+                (Err(fault), _) if !self.counts_against_upstream(fault) => {}
                 // The body of a blob may take hours, and its readers handle its faults. The GET of a manifest ends with its body.
-                Ok(UpstreamAnswer::Here(response)) if self.kind == "manifest_get" && self.purpose == Purpose::Pull => {
+                (Ok(UpstreamAnswer::Here(response)), Some(breaker_guard))
+                    if self.kind == "manifest_get" && self.purpose == Purpose::Pull =>
+                {
                     let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
                     let deadline = self.deadline.clone();
                     response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
                 }
-                answer => breaker_guard.finish(answer, client.clock.monotonic()),
+                (answer, Some(breaker_guard)) => breaker_guard.finish(answer, client.clock.monotonic()),
             }
             match &answer {
                 Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
@@ -230,7 +257,7 @@ impl NextRequest<'_> {
     /// Also returns the slot in which a password was sent. It is kept until the response is understood.
     async fn send(&self) -> Result<(HttpResponse, Option<Slot>), UpstreamFault> {
         let SignIn { client, view, deadline, .. } = self.sign_in;
-        let slot =
+        let mut slot =
             if self.sends_password() { Some(client.guard.password_slot(&self.account, deadline).await?) } else { None };
         let hop = Hop {
             method: self.method.clone(),
@@ -239,11 +266,43 @@ impl NextRequest<'_> {
             bulk: self.original.is_blob() && self.method == Method::GET,
             referred_by: self.chain.referred_by,
         };
-        let response = client.send(view, hop, self.authorization.as_ref(), deadline).await?;
+        let response = match self.original.preparation.filter(|_| self.is_own()) {
+            None => client.send(view, hop, self.authorization.as_ref(), deadline).await?,
+            Some(preparation) => {
+                // The caller ends the request at its deadline, which may move up to here.
+                let latest = deadline.later(preparation.longest);
+                tokio::select! {
+                    biased;
+                    response = client.send(view, hop, self.authorization.as_ref(), &latest) => response?,
+                    never = self.outlast(preparation, &mut slot) => match never {},
+                }
+            }
+        };
         if self.is_own() {
             client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
         Ok((response, slot))
+    }
+
+    /// Runs beside the request for a blob, so that a registry that takes minutes for it holds up no other request.
+    async fn outlast(&self, preparation: Preparation<'_>, password_slot: &mut Option<Slot>) -> Infallible {
+        let SignIn { client, view, deadline, .. } = self.sign_in;
+        if password_slot.is_some() && client.guard.has_just_accepted(&self.account) {
+            tokio::time::sleep(ACCEPTED_PASSWORD_WAIT).await;
+            *password_slot = None;
+        }
+        let ping_deadline = Preparation::until_ping(deadline).await;
+        // The silence may also be a slow refusal of the password. Then the slot is kept, or the account would be locked.
+        let password = password_slot.as_ref().and(self.authorization.as_ref());
+        let answer = Box::pin(ping(client, view, password, &ping_deadline)).await;
+        if answer.is_ok() {
+            *password_slot = None;
+        }
+        if !Preparation::is_up(&answer) {
+            return std::future::pending().await;
+        }
+        self.original.is_preparing.notify_one();
+        preparation.renew(deadline).await
     }
 
     /// Checks the type of the content, and notes that the credentials work.

@@ -1,5 +1,6 @@
 //! When a download counts as stalled, so that another gateway takes it over.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roadstead_upstream::UpstreamClient;
@@ -18,8 +19,10 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
     loop {
         download.followed().await;
         let progress = download.transferred();
-        // An unbacked spool waits for its readers. A rate limit applies to all gateways.
-        let is_waiting = download.spool().is_unbacked() || client.is_rate_limited(&download.target().view);
+        // An unbacked spool waits for its readers. A rate limit applies to all gateways, and so does a slow proxy.
+        let is_waiting = download.spool().is_unbacked()
+            || client.is_rate_limited(&download.target().view)
+            || download.is_being_prepared.load(Ordering::Relaxed);
         checks = if last.replace(progress) == Some(progress) && !is_waiting { checks + 1 } else { 0 };
         if checks >= STALL_CHECKS && changes.allows_another(progress.0) {
             return;

@@ -24,7 +24,7 @@ pub(crate) mod verifying_writer;
 
 use std::borrow::Borrow;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
@@ -107,6 +107,8 @@ pub(super) struct Download {
     relayed: AtomicU64,
     /// Bytes that an upstream without ranges has sent again after a break. The download does not stall while they arrive.
     repeated: AtomicU64,
+    /// Whether the upstream is up and takes its time to begin the blob. The download does not stall meanwhile either.
+    pub(super) is_being_prepared: AtomicBool,
     /// Bytes that clients have requested from the upstream beside the download.
     passed_through: AtomicU64,
     /// Further readers. Access to a running download requires the same proof as access to stored bytes.
@@ -138,6 +140,7 @@ impl Download {
             copied: OnceLock::new(),
             followers: watch::Sender::new(0),
             repeated: AtomicU64::new(0),
+            is_being_prepared: AtomicBool::new(false),
             passed_through: AtomicU64::new(0),
             relayed: AtomicU64::new(0),
             readers: Mutex::default(),
@@ -231,6 +234,11 @@ impl Download {
     /// The readers that are neither an upload nor another gateway.
     pub(super) fn clients(&self) -> usize {
         self.spool.readers_without_uploads().saturating_sub(*self.followers.borrow())
+    }
+
+    /// Whether a client or another gateway reads the download, or a warm-up waits until it is stored.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.spool.is_read() || self.storage_result.receiver_count() > 0
     }
 
     /// Waits until another gateway follows.

@@ -15,12 +15,16 @@ use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, transport_fault};
 use roadstead_upstream::requests::blob_ranges::BlobRanges;
 use roadstead_upstream::requests::blob_requests::{self, BlobBody};
 use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::requests::deadline::preparation::Preparation;
 
 use super::Download;
 use super::error::DownloadError;
 use super::retry_budget::RetryBudget;
 use super::verifying_writer::VerifyingWriter;
 use crate::fetch::blob_target::BlobTarget;
+
+/// After so many refusals of a range, one attempt requests the whole blob. Fewer may be an expired signature or a short fault.
+const RANGE_REFUSALS_MAX: u32 = 3;
 
 pub(crate) struct UpstreamDownload<'a> {
     pub(crate) client: &'a Arc<UpstreamClient>,
@@ -78,9 +82,14 @@ impl UpstreamDownload<'_> {
 
     async fn request(&self, offset: u64, deadline: &Deadline) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
         let BlobTarget { view, repository, digest, .. } = self.download.target();
-        blob_requests::get(self.client, view, repository, digest, offset, deadline)
-            .await
-            .map(|answer| answer.map(|body| self.split(body)))
+        let keeps_waiting = &|| {
+            self.download.is_being_prepared.store(true, Ordering::Relaxed);
+            self.download.is_awaited()
+        };
+        let preparation = Preparation { longest: self.timeouts.preparation, keeps_waiting };
+        let answer = blob_requests::get(self.client, view, repository, digest, offset, deadline, preparation).await;
+        self.download.is_being_prepared.store(false, Ordering::Relaxed);
+        answer.map(|answer| answer.map(|body| self.split(body)))
     }
 
     /// Lets a body continue by several connections if it is slow.
@@ -109,7 +118,7 @@ impl UpstreamDownload<'_> {
         size: Option<u64>,
         budget: &mut RetryBudget,
     ) -> Result<BlobBody, DownloadError> {
-        match self.continued(offset, size, budget).await {
+        match self.continued(offset, offset, size, budget).await {
             Ok(body) => Ok(body),
             Err(ResumeError::Failed(failure)) => Err(failure),
             Err(ResumeError::Fault(fault)) => self.resume(fault, offset, size, budget).await,
@@ -192,6 +201,7 @@ impl UpstreamDownload<'_> {
         size: Option<u64>,
         budget: &mut RetryBudget,
     ) -> Result<BlobBody, DownloadError> {
+        let mut refusals = 0;
         loop {
             let Some(pause) = budget.spend(offset, fault.retry_after()) else {
                 return Err(self.upstream_failed(fault));
@@ -200,22 +210,25 @@ impl UpstreamDownload<'_> {
             tracing::info!(digest = %self.download.digest(), offset, cause, ?pause, "a download broke off and is resumed");
             tokio::time::sleep(pause).await;
             self.metrics.download_resumed(fault.exact_reason());
-            match self.continued(offset, size, budget).await {
+            let from = if refusals < RANGE_REFUSALS_MAX { offset } else { 0 };
+            match self.continued(from, offset, size, budget).await {
                 Ok(body) => return Ok(body),
                 Err(ResumeError::Failed(failure)) => return Err(failure),
                 Err(ResumeError::Fault(again)) => fault = again,
             }
+            refusals = if from == offset { refusals + u32::from(may_refuse_range(&fault)) } else { 0 };
         }
     }
 
-    /// Requests the rest of the body once.
+    /// Requests the body once, from `from` on. The bytes before `offset` have already arrived.
     async fn continued(
         &self,
+        from: u64,
         offset: u64,
         size: Option<u64>,
         budget: &mut RetryBudget,
     ) -> Result<BlobBody, ResumeError> {
-        match self.request(offset, &self.deadline()).await {
+        match self.request(from, &self.deadline()).await {
             Ok(UpstreamAnswer::Here(body)) => {
                 if body.offset < offset {
                     budget.restarts();
@@ -234,5 +247,14 @@ impl UpstreamDownload<'_> {
             }
             Err(fault) => Err(ResumeError::Fault(fault)),
         }
+    }
+}
+
+/// Whether the `Range` header may be the cause of a fault. 502 to 504 say that the server is away.
+fn may_refuse_range(fault: &UpstreamFault) -> bool {
+    match fault {
+        UpstreamFault::Status { status, .. } | UpstreamFault::RedirectTarget(status, _) => status.as_u16() < 502,
+        UpstreamFault::BadAnswer(_) => true,
+        _ => false,
     }
 }

@@ -232,7 +232,7 @@ impl Spool {
     /// keep up.
     ///
     /// # Errors
-    /// [`SpoolError::Unread`] if there is no reader and none attaches within `timeout`.
+    /// [`SpoolError::Unread`] if there is no reader, and none can attach any more or does so within `timeout`.
     pub async fn room(&self, timeout: Duration) -> Result<(), SpoolError> {
         loop {
             let mut moved = std::pin::pin!(self.room.notified());
@@ -243,6 +243,9 @@ impl Spool {
                     return Ok(());
                 }
                 state.trim();
+                if state.readers.is_empty() && !state.has_beginning() {
+                    return Err(SpoolError::Unread);
+                }
                 if state.slowest().is_some_and(|slowest| state.len - slowest < state.window()) {
                     return Ok(());
                 }

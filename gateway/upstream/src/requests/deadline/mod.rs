@@ -1,5 +1,7 @@
 //! The time limit of a request to an upstream.
 
+pub mod preparation;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,10 +23,10 @@ const TIMER_MARGIN: Duration = Duration::from_millis(50);
 /// because that time is not the upstream's.
 #[derive(Debug, Clone)]
 pub struct Deadline {
-    /// The end, without the time in queues since `queued_before`.
+    /// The end, without the delay since `delay_before`.
     until: Instant,
     total: Duration,
-    queued_before: Duration,
+    delay_before: Duration,
     queued: Arc<Mutex<Waits>>,
     requesters: Requesters,
 }
@@ -34,6 +36,8 @@ struct Waits {
     past: Duration,
     /// When the current wait began.
     since: Option<Instant>,
+    /// The time that [`Deadline::renew`] has added.
+    extension: Duration,
     /// The host that was asked last.
     host: Option<String>,
 }
@@ -41,6 +45,11 @@ struct Waits {
 impl Waits {
     fn total(&self, now: Instant) -> Duration {
         self.past + self.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
+    }
+
+    /// How far the deadline has moved.
+    fn delay(&self, now: Instant) -> Duration {
+        self.total(now) + self.extension
     }
 }
 
@@ -64,7 +73,7 @@ impl Deadline {
     /// A deadline after `total` from now, for a request that these clients wait for.
     pub fn of(requesters: &Requesters, total: Duration) -> Self {
         let until = Instant::now() + total;
-        Self { until, total, queued_before: Duration::ZERO, queued: Arc::default(), requesters: requesters.clone() }
+        Self { until, total, delay_before: Duration::ZERO, queued: Arc::default(), requesters: requesters.clone() }
     }
 
     /// The client that the request is counted for.
@@ -82,19 +91,39 @@ impl Deadline {
     pub fn half(&self) -> Self {
         let now = Instant::now();
         let total = self.remaining() / 2;
-        Self { until: now + total, total, queued_before: self.queued().total(now), ..self.clone() }
+        Self { until: now + total, total, delay_before: self.queued().delay(now), ..self.clone() }
     }
 
     /// A slightly later deadline, for work that contains requests with this one. They then report their own timeouts.
     #[must_use]
     pub fn with_margin(&self) -> Self {
-        Self { until: self.until + TIMER_MARGIN, ..self.clone() }
+        self.later(TIMER_MARGIN)
+    }
+
+    pub(super) fn later(&self, by: Duration) -> Self {
+        Self { until: self.until + by, ..self.clone() }
+    }
+
+    /// Gives the request its whole time again, as far as all renewals together add at most `most`.
+    fn renew(&self, most: Duration) {
+        let used = self.total.saturating_sub(self.remaining());
+        let mut waits = self.queued();
+        waits.extension = most.min(waits.extension + used);
+    }
+
+    /// The time that the upstream has taken so far.
+    pub(super) fn used(&self) -> Duration {
+        self.allowed().saturating_sub(self.remaining())
+    }
+
+    fn allowed(&self) -> Duration {
+        self.total + self.queued().extension
     }
 
     /// The remaining time; zero after the deadline.
     pub fn remaining(&self) -> Duration {
         let now = Instant::now();
-        (self.until + self.queued().total(now).saturating_sub(self.queued_before)).saturating_duration_since(now)
+        (self.until + self.queued().delay(now).saturating_sub(self.delay_before)).saturating_duration_since(now)
     }
 
     /// Notes the host whose response is awaited from now on.
@@ -110,8 +139,8 @@ impl Deadline {
     /// The fault to report after the deadline.
     pub fn over(&self) -> UpstreamFault {
         match self.host() {
-            Some(host) => UpstreamFault::Timeout(format!("{} (host {host})", ExchangeError::timeout(self.total))),
-            None => UpstreamFault::timeout(self.total),
+            Some(host) => UpstreamFault::Timeout(format!("{} (host {host})", ExchangeError::timeout(self.allowed()))),
+            None => UpstreamFault::timeout(self.allowed()),
         }
     }
 
