@@ -103,6 +103,8 @@ pub(crate) enum Lookup {
     Hit,
     /// The chunk was loaded into memory.
     Load,
+    /// The memory tier was full, and the chunk was read from a verified file.
+    File,
     /// There was no memory for a chunk, so one block was read.
     Block,
     /// There was no memory for a consumer to hold a block, so a small copy was returned.
@@ -137,7 +139,7 @@ impl MemoryMetrics {
         let lookups = meter
             .u64_counter(LOOKUPS)
             .with_description(
-                "Reads by use of the memory tier: hit, load, block (no memory for a chunk), squeezed (none for a block).",
+                "Reads by use of the memory tier: hit, load, file (from a verified file), block (no memory for a chunk), squeezed (none for a block).",
             )
             .build();
         Self { lookups }
@@ -147,6 +149,7 @@ impl MemoryMetrics {
         let result = match lookup {
             Lookup::Hit => "hit",
             Lookup::Load => "load",
+            Lookup::File => "file",
             Lookup::Block => "block",
             Lookup::Squeezed => "squeezed",
         };

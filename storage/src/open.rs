@@ -246,9 +246,10 @@ pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Arc<d
         }
         None => None,
     };
+    let files = objects.verified_files();
     let objects = Arc::new(MeteredStore::new(Arc::new(objects), "object", meter));
     let verified = Arc::new(VerifiedStore::new(objects));
     let memory = Memory { memory_bytes: config.chunk_bytes(), reader_bytes: config.reader_bytes };
-    let tiered = Arc::new(TieredStore::new(verified, disk, memory, meter));
+    let tiered = Arc::new(TieredStore::new(verified, files, disk, memory, meter));
     Arc::new(MeteredStore::new(tiered, "store", meter))
 }

@@ -60,7 +60,7 @@ async fn no_fault_of_ranges_reaches_the_client() {
 
 /// Pulls a new layer, and returns whether that took ranges.
 async fn takes_ranges(world: &World, seed: u64) -> bool {
-    let image = Image::builder(seed).layers(&[1_000_000]).build();
+    let image = Image::builder(seed).layers(&[3_000_000]).build();
     let layer = image.layers()[0].digest();
     let before = world.upstream().counters().ranged();
     world.upstream().push("a", "x", &image);
@@ -69,22 +69,33 @@ async fn takes_ranges(world: &World, seed: u64) -> bool {
 }
 
 #[tokio::test]
-async fn a_busy_server_gets_ranges_again_after_seconds() {
-    let (world, _) = with_slow_cdn(1_000_000).await;
-    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::CdnGet).skip(1).times(1)]);
-    assert!(takes_ranges(&world, 2).await);
-    world.clock.advance(Duration::from_secs(10));
-    assert!(takes_ranges(&world, 3).await);
+async fn a_request_that_is_refused_beside_ranges_is_repeated_and_pauses_nothing() {
+    for status in [429, 503] {
+        let (world, layer) = with_slow_connections(4_000_000, None).await;
+        let refused = async {
+            eventually("ranges are open", async || world.upstream().counters().in_flight(Kind::BlobGet) > 8).await;
+            world.upstream().set_faults([Fault::bare_status(status, "busy").on(Kind::ManifestGet).times(2)]);
+            assert_eq!(world.get(&manifest("a", "x")).await.status, 200);
+            world.upstream().reset_counters();
+        };
+        let path = blob("a", layer.digest());
+        assert_eq!(tokio::join!(world.get(&path), refused).0.digest(), layer.digest());
+        assert!(takes_ranges(&world, 2).await);
+        assert!(world.upstream().counters().peak_in_flight(Kind::BlobGet) <= 11, "a third fewer than 16");
+        tokio::time::resume();
+    }
 }
 
 #[tokio::test]
 async fn a_registry_that_limits_its_requests_gets_no_ranges() {
     let (world, _) = with_slow_connections(1_000_000, None).await;
-    world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on(Kind::BlobGet).skip(1).times(1)]);
+    let limit = [Fault::status(429, "TOOMANYREQUESTS"), Fault::header("retry-after", "60")];
+    world.upstream().set_faults(limit.map(|fault| fault.on(Kind::BlobGet).skip(1).times(1)));
     assert!(takes_ranges(&world, 2).await);
     world.clock.advance(Duration::from_secs(23 * 3600));
     assert!(!takes_ranges(&world, 3).await);
     world.clock.advance(Duration::from_secs(3600));
+    tokio::time::advance(Duration::from_secs(24 * 3600)).await;
     assert!(takes_ranges(&world, 4).await);
 
     let left = [Fault::header("ratelimit-limit", "100;w=21600"), Fault::header("ratelimit-remaining", "2;w=21600")];

@@ -489,3 +489,22 @@ async fn a_prefetch_is_not_used_as_circuit_breaker_probe() {
     wait_for_outcome(&world, "upstream_failing", 2).await;
     assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.digest(), image.layers()[0].digest());
 }
+
+#[tokio::test]
+async fn a_prefetch_gives_its_connection_to_a_request_that_was_refused() {
+    let world = World::start().await.prefetching(4).await;
+    let image = pushed(&world, "a", 1, &[100_000, 100_000]);
+    let [joined, unwanted] = [0, 1].map(|index| image.layers()[index].digest());
+    pushed(&world, "b", 2, &[1000]);
+    world.upstream().set_faults([hang(70_000)]);
+    pull_manifest(&world, "a", "x").await;
+    eventually("both layers are prefetched", async || world.upstream().counters().bytes_of(unwanted) > 0).await;
+    let response = world.send(Method::GET, &world.url(&blob("a", joined)), &[]).await.unwrap();
+
+    world.upstream().add_fault(Fault::bare_status(429, "too many connections").on(Kind::ManifestGet).times(1));
+    pull_manifest(&world, "b", "x").await;
+    eventually("one connection is closed", async || world.upstream().counters().aborted(Kind::BlobGet) == 1).await;
+    world.upstream().release();
+    assert_eq!(digest_of(&response.bytes().await.unwrap()), joined);
+    assert_eq!([joined, unwanted].map(|layer| world.upstream().counters().blob_gets(layer)), [1, 1]);
+}

@@ -4,24 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use roadstead_base::config::Timeouts;
 use roadstead_base::http_exchange::{ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse, ReferredBy};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
 use roadstead_base::limits::concurrency::{Requester, SourceLimits};
+use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Remembered;
 use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::metrics::UpstreamMetrics;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::upstream::{SourceId, UpstreamUrl};
+use roadstead_proto::configuration::upstream::{Origin, SourceId, UpstreamUrl};
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::fleet::{SourceFailure, SourceStatus};
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
+use roadstead_storage::parallel_ranges::{Host, SpeedUp};
 use tokio::sync::mpsc;
 use url::Url;
 
@@ -39,6 +41,9 @@ use crate::requests::statistics::{RequestCounter, StatisticsSink};
 
 /// How long a source gets no ranges after it has ignored or refused one, or has damaged a layer.
 pub(super) const RANGES_PAUSE: Duration = Duration::from_secs(10 * 60);
+
+/// How long a host gets fewer speed-ups after a 429. Its limit is configured, unlike the load that causes a 503.
+pub(super) const LIMIT_REMEMBERED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) type ChallengeKey = (UpstreamId, SourceId, RepositoryName);
 
@@ -59,8 +64,13 @@ pub struct UpstreamClient {
     pub(super) tokens: Arc<UpstreamTokens>,
     /// The last challenge of each repository.
     pub(super) challenges: Remembered<ChallengeKey, SentChallenge>,
+    /// The last challenge of each source without an account, if it has asked for nothing but the pull of its repository.
+    pub(super) anonymous_challenges: Cache<(UpstreamId, SourceId), SentChallenge>,
     /// Sources that have ignored or refused ranges, with the length of their pause.
     pub(super) without_ranges: Remembered<SourceId, Duration>,
+    hosts: Cache<Origin, Arc<Host>>,
+    /// Where each source has last sent a blob from: its own origin, or the target of its redirect.
+    pub(super) blob_origins: Cache<SourceId, Origin>,
     pub(super) guard: Arc<CredentialGuard>,
     pub(super) breakers: CircuitBreakers,
     pub(super) metrics: UpstreamMetrics,
@@ -102,7 +112,10 @@ impl UpstreamClient {
             clock,
             tokens,
             challenges,
+            anonymous_challenges: Cache::new(limits::TOKENS_IN_MEMORY),
             without_ranges,
+            hosts: Cache::new(limits::TOKENS_IN_MEMORY),
+            blob_origins: Cache::new(limits::TOKENS_IN_MEMORY),
             guard,
             breakers,
             metrics,
@@ -246,6 +259,25 @@ impl UpstreamClient {
     pub(super) fn avoid_ranges(&self, view: &UpstreamView, pause: Duration) {
         if self.without_ranges.get(&view.source).is_none_or(|running| running <= pause) {
             self.without_ranges.insert(view.source.clone(), pause, pause);
+        }
+    }
+
+    pub(super) fn host(&self, url: &Url) -> Arc<Host> {
+        self.hosts.get_or_default(&Origin::of(url))
+    }
+
+    /// Permits a prefetch, unless the host of the upstream's blobs has refused as many connections.
+    pub fn speed_up(&self, view: &UpstreamView) -> Option<SpeedUp> {
+        let own = || Origin::of(&view.upstream.settings.url.api(""));
+        self.hosts.get_or_default(&self.blob_origins.get(&view.source).unwrap_or_else(own)).speed_up()
+    }
+
+    /// Withdraws the speed-ups at the host of `url` if `status` says that it is busy. Returns whether they may be the cause.
+    pub(super) fn give_way(&self, url: &Url, status: StatusCode) -> bool {
+        match status {
+            StatusCode::TOO_MANY_REQUESTS => self.host(url).give_way(LIMIT_REMEMBERED_FOR),
+            StatusCode::SERVICE_UNAVAILABLE => self.host(url).give_way(RANGES_PAUSE),
+            _ => false,
         }
     }
 

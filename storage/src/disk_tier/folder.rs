@@ -21,6 +21,7 @@ use crate::checksums::{BLOCK_BYTES, ChecksumKey};
 use crate::config::DiskConfig;
 use crate::free_space::{FreeSpaceFloor, volume_of};
 use crate::key;
+use crate::memory_tier::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::Pool;
 use crate::memory_use::caches::{Chunk, ChunkKey};
 use crate::metrics::{DiskEvent, DiskMetrics};
@@ -34,6 +35,7 @@ const MOST_PERCENT: u64 = 80;
 pub(super) struct Folder {
     pub(super) config: DiskConfig,
     pub(super) metrics: DiskMetrics,
+    pub(super) verified: Arc<VerifiedFiles>,
     floor: FreeSpaceFloor,
     key: ChecksumKey,
     index: Mutex<Index>,
@@ -58,6 +60,7 @@ impl Folder {
         Self {
             config,
             metrics,
+            verified: Arc::default(),
             floor,
             key,
             index: Mutex::new(Index::new()),
@@ -93,11 +96,17 @@ impl Folder {
         let path = self.path(&object);
         let tags = self.tags(object.digest, range.start);
         let pool = Arc::clone(&self.pool);
+        let verified = Arc::clone(&self.verified);
+        let offsets = range.step_by(BLOCK_BYTES as usize);
         // Allocated on this thread: allocators keep memory for each thread.
-        let mut blocks: Vec<_> =
-            range.step_by(BLOCK_BYTES as usize).map(|at| pool.take(BLOCK_BYTES.min(size - at) as usize)).collect();
+        let mut blocks: Vec<_> = offsets.clone().map(|at| pool.take(BLOCK_BYTES.min(size - at) as usize)).collect();
         move || {
-            tags.read(&open(&path, OFlags::RDONLY)?, size, &mut blocks)?;
+            let file = open(&path, OFlags::RDONLY)?;
+            let entry = verified.entry(object, size, path, &file);
+            tags.read(&file, size, &mut blocks)?;
+            if let Some(entry) = entry {
+                offsets.for_each(|at| entry.add(at));
+            }
             Ok(blocks.into_iter().map(|block| pool.share(block)).collect())
         }
     }

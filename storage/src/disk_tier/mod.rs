@@ -31,12 +31,13 @@ use crate::checksums::{BLOCK_BYTES, ChecksumKeys};
 use crate::config::DiskConfig;
 use crate::error::StorageError;
 use crate::free_space::FreeSpaceFloor;
+use crate::memory_tier::verified_files::VerifiedFiles;
 use crate::memory_use::caches::{Chunk, ChunkKey, into_blocks};
 use crate::memory_use::read_budget::ReadBudget;
 use crate::metrics::{DiskEvent, DiskMetrics};
 
 /// After this time, a read is also sent to the bucket, which takes about half as long for a chunk.
-const SLOW_READ: Duration = Duration::from_millis(250);
+pub(crate) const SLOW_READ: Duration = Duration::from_millis(250);
 /// How long the disk is not read after the bucket was faster.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Concurrent reads. A disk that hangs keeps a thread and a chunk for each.
@@ -103,6 +104,15 @@ impl DiskTier {
     /// The bytes that the tier takes, and those that it may take.
     pub fn usage(&self) -> (u64, u64) {
         self.folder.usage()
+    }
+
+    pub(crate) fn verified_files(&self) -> Arc<VerifiedFiles> {
+        Arc::clone(&self.folder.verified)
+    }
+
+    /// Counts a chunk that is read from a verified file.
+    pub(crate) fn count_hit(&self) {
+        self.folder.metrics.count(DiskEvent::Hit);
     }
 
     /// Counts a use of an object, also if the tier does not have it.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 
+use super::verified_files::VerifiedFiles;
 use crate::blob::{BlobStore, BlobStream};
 use crate::checksums::BLOCK_BYTES;
 use crate::disk_tier::DiskTier;
@@ -35,7 +36,7 @@ impl LoadedObject {
         index * CHUNK_BYTES..((index + 1) * CHUNK_BYTES).min(self.size)
     }
 
-    fn block(&self, at: u64) -> Range<u64> {
+    pub(super) fn block(&self, at: u64) -> Range<u64> {
         let start = at - at % BLOCK_BYTES;
         start..(start + BLOCK_BYTES).min(self.size)
     }
@@ -45,6 +46,7 @@ impl LoadedObject {
 #[derive(Debug)]
 pub(super) struct Loader {
     pub(super) slow: Arc<dyn BlobStore>,
+    pub(super) files: Arc<VerifiedFiles>,
     pub(super) disk: Option<Arc<DiskTier>>,
     pub(super) memory: ChunkMemory,
     pub(super) loads: ReadBudget,

@@ -5,6 +5,8 @@
 //! ```text
 //! is the chunk in memory? ─────────yes──► return its blocks: no copy, no system call
 //!        │ no
+//! is the memory full, and the block in a verified file? ──yes──► read it from there
+//!        │ no
 //! space in memory, or in the budget `reader_chunks`? ──yes──► load the chunk, once for all concurrent readers
 //!        │ no                                                   admitted → the memory tier holds it
 //!        ▼                                                      rejected → the reader holds it, charged to `reader_chunks`
@@ -34,5 +36,7 @@ mod admission;
 mod loader;
 mod range_reader;
 mod store;
+pub mod verified_files;
+mod window;
 
 pub use store::{Memory, TieredStore};

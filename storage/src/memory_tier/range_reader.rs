@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 use super::admission::{ChunkState, ExpiringChunk, choose_holder};
 use super::loader::{LoadedObject, Loader};
+use super::verified_files::OpenFile;
+use super::window::Window;
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::memory_use::caches::Chunk;
@@ -37,8 +39,11 @@ pub(super) struct RangeReader {
     /// Index of the chunk that `chunk` refers to.
     index: u64,
     chunk: ChunkState,
+    ahead: ReadAhead<Result<Weak<ExpiringChunk>, StorageError>>,
     /// Created by the first chunk that is not in memory.
-    ahead: Option<ReadAhead<Result<Weak<ExpiringChunk>, StorageError>>>,
+    window: Option<Window>,
+    /// The local file with the current chunk, while its blocks are read from there.
+    file: Option<OpenFile>,
     /// Index of the chunk that is read by blocks. Its access was already counted by the memory tier.
     by_block: Option<u64>,
     /// When the last load ended that was not a read-ahead.
@@ -48,7 +53,19 @@ pub(super) struct RangeReader {
 impl RangeReader {
     pub(super) fn new(loader: Arc<Loader>, blob: LoadedObject, range: Range<u64>) -> Self {
         let Range { start: at, end } = range;
-        Self { loader, blob, at, end, index: 0, chunk: ChunkState::None, ahead: None, by_block: None, loaded_at: None }
+        Self {
+            loader,
+            blob,
+            at,
+            end,
+            index: 0,
+            chunk: ChunkState::None,
+            ahead: ReadAhead::new(),
+            window: None,
+            file: None,
+            by_block: None,
+            loaded_at: None,
+        }
     }
 
     /// Returns the next bytes, or `None` at the end of the range.
@@ -59,6 +76,7 @@ impl RangeReader {
         let index = self.at / CHUNK_BYTES;
         let chunk = match self.current_chunk(index) {
             Some(chunk) => Some(chunk),
+            None if let Some(item) = self.read_from_file(index).await => return Ok(Some(item)),
             None => self.find_or_load(index).await?,
         };
         let (block, block_start) = match chunk {
@@ -102,6 +120,38 @@ impl RangeReader {
         }
     }
 
+    /// Reads the next bytes from a verified file, if the memory tier neither has their chunk nor space for it. A small object is
+    /// always offered to the memory tier, where it costs no system call.
+    async fn read_from_file(&mut self, index: u64) -> Option<Bytes> {
+        let Loader { memory, files, disk, metrics, .. } = &*self.loader;
+        let key = self.blob.chunk_key(index);
+        let is_next_chunk = self.file.is_none() || self.index != index;
+        let open = self.file.take();
+        if is_next_chunk {
+            let is_for_memory = self.blob.size <= CHUNK_BYTES || memory.has_space() || memory.contains(&key);
+            let is_loading = self.ahead.first() == Some(self.blob.chunk(index));
+            if is_for_memory || is_loading || disk.as_ref().is_some_and(|disk| !disk.serves(&key)) {
+                return None;
+            }
+        }
+        let open = match open {
+            Some(open) => open,
+            None => files.open(self.blob.key, self.blob.size, self.at).await?,
+        };
+        let range = self.blob.block(self.at);
+        let block = files.read(&open, range.clone())?;
+        if is_next_chunk {
+            metrics.record_lookup(Lookup::File);
+            disk.iter().for_each(|disk| disk.count_hit());
+        }
+        self.index = index;
+        self.chunk = ChunkState::None;
+        self.file = Some(open);
+        let item = self.slice_block(&block, range.start);
+        self.at += item.len() as u64;
+        Some(item)
+    }
+
     /// Finds or loads the chunk. Returns `None` if it must be read by blocks.
     async fn find_or_load(&mut self, index: u64) -> Result<Option<Arc<Chunk>>, StorageError> {
         self.index = index;
@@ -142,8 +192,8 @@ impl RangeReader {
         let (chunk, held) = run(|begun| self.loader.clone().load_chunk(self.blob, index, held, begun)).await?;
         // A window of one takes no samples. It opens again once the reader spends most of its time waiting.
         let keeps_up = self.loaded_at.replace(Instant::now()).is_some_and(|last| began - last < began.elapsed());
-        self.ahead.take_if(|ahead| keeps_up && ahead.window() == 1);
-        self.ahead.get_or_insert_with(|| ReadAhead::new(speed(chunk.len() as u64, began)));
+        self.window.take_if(|window| keeps_up && window.size() == 1);
+        self.window.get_or_insert_with(|| Window::new(speed(chunk.len() as u64, began)));
         self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, held);
         if matches!(self.chunk, ChunkState::None) {
             self.by_block = Some(index);
@@ -166,27 +216,29 @@ impl RangeReader {
 
     /// Waits for a chunk that is read ahead. `None` if it is not, or has waited for too long.
     async fn take_read_ahead(&mut self, index: u64) -> Result<Option<(Arc<Chunk>, ReadBudgetShare)>, StorageError> {
-        let Some(ahead) = self.ahead.as_mut().filter(|ahead| ahead.first() == Some(self.blob.chunk(index))) else {
+        if self.ahead.first() != Some(self.blob.chunk(index)) {
             return Ok(None);
-        };
-        let waiting = ahead.next_item().await.transpose()?;
+        }
+        let waiting = self.ahead.next_item().await.transpose()?;
         let taken = waiting.and_then(|waiting| waiting.upgrade()?.lock().ok()?.take());
-        ahead.pop();
+        if let (Some(sample), Some(window)) = (self.ahead.pop(), &mut self.window) {
+            window.adapt(sample);
+        }
         Ok(taken)
     }
 
     /// Starts to load the chunks after `index` that this read needs, as far as the window and the memory allow.
     fn read_ahead(&mut self, index: u64) {
-        let Some(ahead) = &mut self.ahead else { return };
+        let Some(window) = &self.window else { return };
         let blob = self.blob;
-        let first = ahead.end().map_or(index + 1, |end| end.div_ceil(CHUNK_BYTES));
-        for next in first..self.end.div_ceil(CHUNK_BYTES).min(index + ahead.window() as u64) {
+        let first = self.ahead.end().map_or(index + 1, |end| end.div_ceil(CHUNK_BYTES));
+        for next in first..self.end.div_ceil(CHUNK_BYTES).min(index + window.size() as u64) {
             if self.loader.memory.contains(&blob.chunk_key(next)) {
                 continue;
             }
             let Some(share) = self.loader.read_ahead.try_take(CHUNK_BYTES) else { return };
             let loader = Arc::clone(&self.loader);
-            ahead.push(blob.chunk(next), Vec::new(), |read, reader| {
+            self.ahead.push(blob.chunk(next), Vec::new(), |read, reader| {
                 Box::pin(async move {
                     let began = Instant::now();
                     let loaded = loader.load_ahead(blob, next, &read).await;

@@ -14,6 +14,7 @@ use roadstead_proto::time::Timestamp;
 
 use super::loader::{LoadedObject, Loader};
 use super::range_reader::RangeReader;
+use super::verified_files::VerifiedFiles;
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl, check_range};
 use crate::disk_tier::DiskTier;
 use crate::error::StorageError;
@@ -42,15 +43,32 @@ pub struct Memory {
 }
 
 impl TieredStore {
-    /// Adds a memory tier to `slow`, with `disk` between them.
-    pub fn new(slow: Arc<dyn BlobStore>, disk: Option<Arc<DiskTier>>, memory: Memory, meter: &Meter) -> Self {
+    /// Adds a memory tier to `slow`, with `disk` between them. `files` are those that `slow` has verified.
+    pub fn new(
+        slow: Arc<dyn BlobStore>,
+        files: Arc<VerifiedFiles>,
+        disk: Option<Arc<DiskTier>>,
+        memory: Memory,
+        meter: &Meter,
+    ) -> Self {
+        let files = disk.as_ref().map_or(files, |disk| disk.verified_files());
         // By default, eight loads that readers wait for, and sixteen chunks that are read ahead.
         let [loads, read_ahead, reader_chunks, unsent_blocks] =
             [6, 3, 4, 4].map(|part| ReadBudget::new(memory.reader_bytes / part));
         let memory = ChunkMemory::new(memory.memory_bytes);
         let metrics = MemoryMetrics::new(meter, &memory, [&loads, &read_ahead, &reader_chunks, &unsent_blocks]);
         Self {
-            loader: Arc::new(Loader { slow, disk, memory, loads, read_ahead, reader_chunks, unsent_blocks, metrics }),
+            loader: Arc::new(Loader {
+                slow,
+                files,
+                disk,
+                memory,
+                loads,
+                read_ahead,
+                reader_chunks,
+                unsent_blocks,
+                metrics,
+            }),
         }
     }
 

@@ -27,6 +27,19 @@ struct Pooled {
 impl Pool {
     /// Returns an empty buffer with capacity for `len` bytes.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
+        let mut buffer = self.reuse(len);
+        buffer.clear();
+        buffer
+    }
+
+    /// Returns a buffer with `len` bytes of any content.
+    pub(crate) fn take_filled(&self, len: usize) -> Vec<u8> {
+        let mut buffer = self.reuse(len);
+        buffer.resize(len, 0);
+        buffer
+    }
+
+    fn reuse(&self, len: usize) -> Vec<u8> {
         let idle = if len as u64 == BLOCK_BYTES { self.idle().pop() } else { None };
         idle.unwrap_or_else(|| Vec::with_capacity(len))
     }
@@ -52,8 +65,7 @@ impl AsRef<[u8]> for Pooled {
 
 impl Drop for Pooled {
     fn drop(&mut self) {
-        let mut buffer = std::mem::take(&mut self.buffer);
-        buffer.clear();
+        let buffer = std::mem::take(&mut self.buffer);
         let mut idle = self.pool.idle();
         if idle.len() < IDLE_MAX {
             idle.push(buffer);

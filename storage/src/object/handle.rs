@@ -17,6 +17,7 @@ use super::options::Options;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError};
 use crate::key;
+use crate::memory_tier::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::Pool;
 use crate::memory_use::caches::ChecksumMemory;
 use crate::object::error::{from_file_error, translate};
@@ -34,6 +35,7 @@ pub(super) struct Inner {
     pub(super) options: Options,
     pub(super) checksum_keys: ChecksumKeys,
     pub(super) checksums: ChecksumMemory,
+    pub(super) verified_files: Arc<VerifiedFiles>,
     pub(super) pool: Arc<Pool>,
     /// One permit per smallest part.
     pub(super) upload_budget: Arc<Semaphore>,
@@ -59,6 +61,7 @@ impl Inner {
             options,
             checksum_keys,
             checksums: ChecksumMemory::new(options.checksum_bytes),
+            verified_files: Arc::default(),
             pool: Arc::default(),
             upload_budget: Arc::new(Semaphore::new(options.upload_permits() as usize)),
             writers: Arc::default(),

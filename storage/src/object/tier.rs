@@ -25,6 +25,7 @@ use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError, TaskAborted};
 use crate::free_space::FreeSpaceFloor;
 use crate::key;
+use crate::memory_tier::verified_files::VerifiedFiles;
 use crate::memory_use::caches::ChecksumMemory;
 use crate::object::error::without_object;
 use crate::temp_file::TempFile;
@@ -103,6 +104,10 @@ impl ObjectTier {
 
     pub(crate) fn checksum_keys(&self) -> &ChecksumKeys {
         &self.inner.checksum_keys
+    }
+
+    pub(crate) fn verified_files(&self) -> Arc<VerifiedFiles> {
+        Arc::clone(&self.inner.verified_files)
     }
 
     /// The cache of checksums.

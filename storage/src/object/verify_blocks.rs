@@ -20,6 +20,7 @@ use roadstead_proto::offload::offload;
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::key;
+use crate::memory_tier::verified_files::VerifiedFile;
 use crate::memory_use::buffer_pool::Pool;
 use crate::object::error::translate;
 use crate::object::handle::Inner;
@@ -34,6 +35,8 @@ pub(super) struct Blocks {
     source: ObjectSource,
     pool: Arc<Pool>,
     pub(super) check: BlockCheck,
+    /// Where the verified blocks of a file are noted.
+    verified: Option<Arc<VerifiedFile>>,
     /// Blocks that are read and not yet returned.
     pub(super) ready: VecDeque<Bytes>,
     /// Offset of the next block to return.
@@ -89,13 +92,25 @@ impl Blocks {
         if response.meta.size != size || response.range != span {
             return Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: response.meta.size }));
         }
-        let source = match response.payload {
-            GetResultPayload::File(file, _) => ObjectSource::File(Arc::new(file)),
-            GetResultPayload::Stream(stream) => ObjectSource::Stream(stream, Bytes::new()),
+        let (verified, source) = match response.payload {
+            GetResultPayload::File(file, path) => {
+                (inner.verified_files.entry(*key, size, path, &file), ObjectSource::File(Arc::new(file)))
+            }
+            GetResultPayload::Stream(stream) => (None, ObjectSource::Stream(stream, Bytes::new())),
         };
         let Range { start: at, end } = span;
         let pool = Arc::clone(&inner.pool);
-        Ok(Self { key: *key, source, pool, check: BlockCheck::ByCaller, ready: VecDeque::new(), at, read: at, end })
+        Ok(Self {
+            key: *key,
+            source,
+            pool,
+            check: BlockCheck::ByCaller,
+            verified,
+            ready: VecDeque::new(),
+            at,
+            read: at,
+            end,
+        })
     }
 
     /// Returns the verified bytes of the next block that are within `range`, or `None` at its end.
@@ -119,10 +134,13 @@ impl Blocks {
             self.read_more().await?;
         }
         let Some(block) = self.ready.pop_front() else { return Ok(None) };
-        if let BlockCheck::Checksums(checksums) = &self.check
-            && !checksums.matches(self.at, &block)
-        {
-            return Err(StorageError::corrupt(&self.key, Damage::Block { at: self.at }));
+        if let BlockCheck::Checksums(checksums) = &self.check {
+            if !checksums.matches(self.at, &block) {
+                return Err(StorageError::corrupt(&self.key, Damage::Block { at: self.at }));
+            }
+            if let Some(verified) = &self.verified {
+                verified.add(self.at);
+            }
         }
         self.at += block.len() as u64;
         Ok(Some(block))

@@ -1,12 +1,17 @@
 //! Reads a large object from a slow source in ranges side by side, and hands them on in order.
 //!
-//! Stores and registries limit the speed of each connection. [`read_ahead::ReadAhead`] runs the ranges of one reader, as many as its
-//! [`window::Window`] allows, and has a range that lags requested again. The memory tier loads the chunks of a bucket with it.
-//! [`ParallelRanges::split`] does the same for a body that is already arriving from an upstream or another region.
+//! That helps if the source limits each connection, or if packets are lost. On a full link it only causes losses. So
+//! [`ParallelRanges::split`] leaves a body on its connection until that has stopped speeding up (`plateau`), and continues it in
+//! ranges only if a `probe` has shown that its [`Host`] delivers more by more connections.
+//!
+//! `read_ahead` runs the ranges of one reader. The memory tier loads the chunks of a bucket with it too.
 
+mod host;
+mod plateau;
+mod probe;
 pub(crate) mod read_ahead;
 mod split_body;
-mod window;
 
+pub use host::{Host, SpeedUp};
 pub use read_ahead::{ByteStream, RangeSource};
 pub use split_body::ParallelRanges;

@@ -14,13 +14,13 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::window::{Sample, Window};
 use crate::memory_use::read_budget::ReadBudgetShare;
 
-/// A range lags if it takes this many times as long as its neighbours.
+/// A range lags if it takes this many times as long as the median of its neighbours. Its connection has then lost packets early,
+/// and would stay slow.
 const LAG_FACTOR: u32 = 3;
 /// How often that is checked. A new connection would not make up for less.
-const LAG_CHECK_EVERY: Duration = Duration::from_millis(250);
+const LAG_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Bytes in order. The stream ends after an error.
 pub type ByteStream<E> = BoxStream<'static, Result<Bytes, E>>;
@@ -86,6 +86,17 @@ pub(crate) fn speed(bytes: u64, since: Instant) -> f64 {
     bytes as f64 / since.elapsed().max(Duration::from_millis(1)).as_secs_f64()
 }
 
+/// A range that the reader has passed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sample {
+    /// From its request to its last byte.
+    pub(crate) took: Duration,
+    /// From its last byte until the reader had taken it.
+    pub(crate) unread: Duration,
+    /// Bytes per second.
+    pub(crate) speed: f64,
+}
+
 #[derive(Debug)]
 struct RunningRange<T> {
     range: Range<u64>,
@@ -114,24 +125,22 @@ impl<T> Drop for RunningRange<T> {
 #[derive(Debug)]
 pub(crate) struct ReadAhead<T> {
     running: VecDeque<RunningRange<T>>,
-    window: Window,
     /// How long the last passed range took.
     last_took: Option<Duration>,
 }
 
 impl<T> ReadAhead<T> {
-    /// `speed_alone` is what one connection has delivered so far, in bytes per second.
-    pub(crate) fn new(speed_alone: f64) -> Self {
-        Self { running: VecDeque::new(), window: Window::new(speed_alone), last_took: None }
+    pub(crate) fn new() -> Self {
+        Self { running: VecDeque::new(), last_took: None }
     }
 
-    /// How many ranges should be read at once.
-    pub(crate) fn window(&self) -> usize {
-        self.window.size()
+    pub(crate) fn len(&self) -> usize {
+        self.running.len()
     }
 
-    pub(crate) fn has_room(&self) -> bool {
-        self.running.len() < self.window()
+    /// Whether the next item has yet to arrive.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.running.front().is_some_and(|first| first.items.is_empty() && !first.items.is_closed())
     }
 
     pub(crate) fn first(&self) -> Option<Range<u64>> {
@@ -161,14 +170,17 @@ impl<T> ReadAhead<T> {
     pub(crate) async fn next_item(&mut self) -> Option<T> {
         loop {
             let neighbours = self.running.iter().filter_map(|running| Some(running.sample()?.took));
-            let usual = neighbours.chain(self.last_took).max();
-            let first = self.running.front_mut()?;
-            if !first.has_lagged
-                && usual.is_some_and(|usual| first.began.elapsed() > usual * LAG_FACTOR + LAG_CHECK_EVERY)
-            {
-                first.has_lagged = true;
-                first.read.lags.notify_one();
+            let mut times: Vec<_> = neighbours.chain(self.last_took).collect();
+            times.sort_unstable();
+            if let Some(usual) = times.get(times.len() / 2) {
+                for running in self.running.iter_mut().filter(|running| !running.has_lagged) {
+                    running.has_lagged = running.began.elapsed() > *usual * LAG_FACTOR + LAG_CHECK_EVERY;
+                    if running.has_lagged {
+                        running.read.lags.notify_one();
+                    }
+                }
             }
+            let first = self.running.front_mut()?;
             if let Ok(item) = timeout(LAG_CHECK_EVERY, first.items.recv()).await {
                 return item;
             }
@@ -176,10 +188,9 @@ impl<T> ReadAhead<T> {
     }
 
     /// Removes the first range, which the reader has passed.
-    pub(crate) fn pop(&mut self) {
-        if let Some(sample) = self.running.pop_front().and_then(|first| first.sample()) {
-            self.last_took = Some(sample.took);
-            self.window.adapt(sample);
-        }
+    pub(crate) fn pop(&mut self) -> Option<Sample> {
+        let sample = self.running.pop_front()?.sample()?;
+        self.last_took = Some(sample.took);
+        Some(sample)
     }
 }

@@ -34,6 +34,7 @@ impl World {
         let disk = DiskTier::open(&config, FreeSpaceFloor(floor), &checksum_keys(), &meter()).await;
         TieredStore::new(
             Arc::clone(&self.bucket) as _,
+            Arc::default(),
             Some(disk),
             Memory { memory_bytes: 0, reader_bytes: 64 * MIB },
             &meter(),

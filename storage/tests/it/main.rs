@@ -19,3 +19,4 @@ mod segments;
 mod slow_readers;
 mod stores;
 mod uploads;
+mod verified_files;

@@ -8,10 +8,10 @@ use roadstead_storage::open;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tempfile::TempDir;
 
-struct Scrape(String);
+pub(crate) struct Scrape(String);
 
 impl Scrape {
-    fn of(registry: &Registry) -> Self {
+    pub(crate) fn of(registry: &Registry) -> Self {
         let mut text = Vec::new();
         TextEncoder::new().encode(&registry.gather(), &mut text).unwrap();
         Self(String::from_utf8(text).unwrap())
@@ -24,18 +24,22 @@ impl Scrape {
     }
 
     /// The value of the only line with this name and these labels.
-    fn value(&self, name: &str, labels: &[&str]) -> Option<f64> {
+    pub(crate) fn value(&self, name: &str, labels: &[&str]) -> Option<f64> {
         let mut lines = self.0.lines().filter(|line| line.starts_with(&format!("{name}{{")));
         let line = lines.find(|line| labels.iter().all(|label| line.contains(label)))?;
         line.rsplit_once(' ')?.1.parse().ok()
     }
 }
 
-#[tokio::test]
-async fn a_scrape_shows_the_reads_that_memory_saved() {
+pub(crate) fn scraped_provider() -> (Registry, SdkMeterProvider) {
     let registry = Registry::new();
     let exporter = opentelemetry_prometheus::exporter().with_registry(registry.clone()).build().unwrap();
-    let provider = SdkMeterProvider::builder().with_reader(exporter).build();
+    (registry, SdkMeterProvider::builder().with_reader(exporter).build())
+}
+
+#[tokio::test]
+async fn a_scrape_shows_the_reads_that_memory_saved() {
+    let (registry, provider) = scraped_provider();
     let dir = TempDir::new().unwrap();
     let store = open(&Config::local(dir.path()), &checksum_keys(), &provider.meter("roadstead")).await.unwrap().store;
 

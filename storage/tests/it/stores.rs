@@ -41,7 +41,7 @@ pub(crate) async fn tier_over(store: Arc<dyn ObjectStore>) -> ObjectTier {
 
 /// A memory tier over `slow`.
 pub(crate) fn tiered(slow: Arc<dyn BlobStore>, memory_bytes: u64, reader_bytes: u64) -> Arc<TieredStore> {
-    Arc::new(TieredStore::new(slow, None, Memory { memory_bytes, reader_bytes }, &meter()))
+    Arc::new(TieredStore::new(slow, Arc::default(), None, Memory { memory_bytes, reader_bytes }, &meter()))
 }
 
 /// The part size is 5 MiB, so that three chunks exceed one part.

@@ -247,8 +247,10 @@ impl Plan {
             clients.extend((0..HERD).map(|_| member_of_herd(random, at, name)));
         }
         let prefetch = pick(random, &[0, 4]);
-        // A lasting runner, which pulls all names.
-        clients.push(Client { habit: Habit::PullKeepingLayers, name: None, ..client(random, CLIENTS - 1, &times) });
+        // A lasting runner soon pulls all names. A new one later needs the base layer in the repository that others rarely pull.
+        let lasting = Client { habit: Habit::PullKeepingLayers, name: None, begins: 5.0, ..client(random, 1, &times) };
+        let new = Client { name: Some(names()[2]), begins: 40.0, rounds: 1, ..lasting };
+        clients.extend([lasting, new]);
         Self { prefetch, settings, products, changes, clients }
     }
 }

@@ -255,6 +255,7 @@ impl RunningDownloads {
             tokio::select! {
                 () = guard.downloads.coordinator.run(&guard.download, state) => {}
                 () = abandoned_prefetch => {}
+                () = guard.download.priority().abandoned.cancelled() => {}
                 () = guard.downloads.aborted.cancelled() => {}
             }
             span.end(guard.download.failure());
@@ -263,6 +264,16 @@ impl RunningDownloads {
             }
         })));
         Ok(joined)
+    }
+
+    /// Ends a prefetch, unless a client has joined it.
+    pub(super) fn abandon_prefetch(&self, download: &Arc<Download>) {
+        // Clients join under the same lock.
+        let mut running = self.running();
+        if download.priority().is_prefetch() {
+            running.retain(|_, other| !Arc::ptr_eq(other, download));
+            download.priority().abandoned.cancel();
+        }
     }
 
     /// The bytes of a download for one repository are not stored a second time, but they prove that it has the blob.

@@ -143,19 +143,19 @@ async fn a_token_that_is_refused_at_its_first_use_is_replaced_once() {
     world.upstream().push("a", "x", &image);
     let refusal =
         format!(r#"Bearer realm="{}/token",service="synthetic",error="invalid_token""#, world.upstream().url());
-    let revoked = |times| {
+    let revoked = |skipped, times| {
         [
-            Fault::status(401, "UNAUTHORIZED").on(Kind::ManifestGet).skip(1).times(times),
-            Fault::header("www-authenticate", &refusal).on(Kind::ManifestGet).skip(1).times(times),
+            Fault::status(401, "UNAUTHORIZED").on(Kind::ManifestGet).skip(skipped).times(times),
+            Fault::header("www-authenticate", &refusal).on(Kind::ManifestGet).skip(skipped).times(times),
         ]
     };
-    world.upstream().set_faults(revoked(1));
+    world.upstream().set_faults(revoked(1, 1));
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     assert_eq!(world.upstream().counters().of(Kind::Token), 2);
     // If every token is refused, the result is an error and not "not found".
     let other = Image::builder(22).layers(&[10]).build();
     world.upstream().push("b", "x", &other);
-    world.upstream().set_faults(revoked(9));
+    world.upstream().set_faults(revoked(0, 9));
     assert_eq!(world.get(&manifest("b", "x")).await.status.as_u16(), 502);
 }
 

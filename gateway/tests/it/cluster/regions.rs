@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use roadstead_loadtest::image::Image;
@@ -28,7 +29,7 @@ enum RegionState {
     /// The objects have been deleted.
     Missing,
     Hanging,
-    /// Each item of a body takes a second.
+    /// Each body has a megabyte a second, in small pieces.
     Slow,
     /// Bodies are interrupted after this many items.
     BreakingAfter(usize),
@@ -67,8 +68,13 @@ impl BlobStore for RemoteRegion {
             RegionState::Missing => Err(StorageError::NotFound { key: *key }),
             RegionState::Hanging => std::future::pending().await,
             RegionState::Slow => {
-                let late = |item| tokio::time::sleep(Duration::from_secs(1)).map(|()| item);
-                Ok(self.store.get(key, size, range).await?.then(late).boxed())
+                let pieces = |item: Result<Bytes, _>| {
+                    futures::stream::iter(
+                        item.unwrap().chunks(16 << 10).map(Bytes::copy_from_slice).collect::<Vec<_>>(),
+                    )
+                };
+                let slowly = |piece| tokio::time::sleep(Duration::from_millis(16)).map(|()| Ok(piece));
+                Ok(self.store.get(key, size, range).await?.flat_map(pieces).then(slowly).boxed())
             }
             RegionState::BreakingAfter(items) => {
                 let broken = futures::stream::iter([Err(StorageError::NotFound { key: *key })]);
@@ -149,7 +155,7 @@ async fn wait_until_recorded_in(world: &World, region: &str, digest: &str) {
 async fn a_slow_copy_continues_in_ranges() {
     pause_time();
     let mut world = World::start().await;
-    let image = image(1);
+    let image = Image::builder(1).layers(&[6 << 20]).build();
     let layer = image.layers()[0].digest();
     pulled(&world, "a", &image).await;
     let requests = world.upstream().counters().total();

@@ -19,6 +19,8 @@ use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::connection_settings::{
     Certificates, ClientIdentity, ConnectionSettings, HttpVersion, OriginConnection, Transport,
 };
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 
 use crate::support::world::{World, blob, eventually, manifest, to_loopback};
 
@@ -139,6 +141,57 @@ async fn blobs_use_separate_connections() {
         assert_eq!(counters.of_protocol(kind, Protocol::Http2), counters.of(kind), "{kind:?}");
     }
     assert_eq!(counters.connections_of(Protocol::Http2), 1);
+}
+
+#[tokio::test]
+async fn a_second_repository_needs_no_new_connection_to_the_registry_and_no_challenge() {
+    let authority = authority();
+    let auth = Auth::Token(TokenAuth::default());
+    let redirect = Some(Redirect::default());
+    let config = registry::Config { auth, redirect, ..with_tls(Tls::new(Arc::clone(&authority))) };
+    let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
+    let world = World::with_transport(config, |_| transport).await;
+    pull(&world, &pushed(&world)).await;
+    let other = Image::builder(99).layers(&[1000]).build();
+    world.upstream().push("other", "x", &other);
+    world.upstream().reset_counters();
+
+    assert_eq!(world.get(&manifest("other", "x")).await.status, 200);
+    assert_eq!(world.get(&blob("other", other.layers()[0].digest())).await.status, 200);
+    let counters = world.upstream().counters();
+    assert_eq!((counters.status(401), counters.connections()), (0, 0));
+    assert_eq!(counters.of_protocol(Kind::BlobGet, Protocol::Http2), 1);
+    assert_eq!(counters.of_protocol(Kind::CdnGet, Protocol::Http1), 1);
+}
+
+#[tokio::test]
+async fn a_request_is_repeated_if_the_server_closes_its_idle_connection_just_then() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/v2/", listener.local_addr().unwrap()).parse().unwrap();
+    let server = async {
+        for response in ["", "HTTP/1.1 204 No Content\r\n\r\n"] {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            assert!(connection.read(&mut [0; 4096]).await.unwrap() > 0);
+            connection.write_all(response.as_bytes()).await.unwrap();
+        }
+        std::future::pending().await
+    };
+    let request = HttpRequest {
+        method: Method::GET,
+        url,
+        headers: HeaderMap::new(),
+        body: None,
+        timeout: Duration::from_secs(60),
+        bulk: false,
+        referred_by: None,
+        group: None,
+        ca: None,
+    };
+    let exchange = ReqwestExchange::new(&to_loopback()).unwrap();
+    tokio::select! {
+        () = server => {}
+        response = exchange.send(request) => assert_eq!(response.unwrap().status, 204),
+    }
 }
 
 #[tokio::test]

@@ -5,6 +5,8 @@ use std::time::Duration;
 use http::{HeaderMap, Method, StatusCode};
 use roadstead_base::http_exchange::ReferredBy;
 use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 
@@ -37,9 +39,22 @@ impl SignIn<'_> {
         self.view.upstream.settings.has_account()
     }
 
-    /// Answers the last challenge of the repository, so that the request needs no 401 first.
+    fn source_key(&self) -> (UpstreamId, SourceId) {
+        (self.view.upstream.id, self.view.source.clone())
+    }
+
+    fn pull_scope(&self) -> String {
+        format!("repository:{}:pull", self.repository)
+    }
+
+    /// Answers the last challenge of the repository, so that the request needs no 401 first. Without an account, that of another
+    /// repository will do: a password is sent only where it was asked for.
     pub(crate) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
-        let Some(challenge) = self.client.challenges.get(&self.key()) else { return Ok(None) };
+        let of_another = || {
+            let last = self.client.anonymous_challenges.get(&self.source_key())?;
+            Some(SentChallenge { scope: self.pull_scope(), ..last })
+        };
+        let Some(challenge) = self.client.challenges.get(&self.key()).or_else(of_another) else { return Ok(None) };
         match self.by_challenge(&challenge, None).await {
             Ok(UpstreamAnswer::Here(authorization)) => Ok(Some(authorization)),
             // The token endpoint may have moved, or the whole registry is blocked. Its own response shows which.
@@ -63,9 +78,17 @@ impl SignIn<'_> {
         match &answer {
             _ if !challenge.is_own => {}
             Ok(UpstreamAnswer::Here(_)) if challenges.get(&key).as_ref() == Some(challenge) => {}
-            Ok(UpstreamAnswer::Here(_)) => challenges.insert(key, challenge.clone(), CHALLENGE_VALIDITY),
+            Ok(UpstreamAnswer::Here(_)) => {
+                challenges.insert(key, challenge.clone(), CHALLENGE_VALIDITY);
+                if !self.has_credentials() && challenge.scope == self.pull_scope() {
+                    self.client.anonymous_challenges.insert(self.source_key(), challenge.clone());
+                }
+            }
             Err(UpstreamFault::Paused { .. } | UpstreamFault::QueueFull) => {}
-            _ => challenges.remove(&key),
+            _ => {
+                challenges.remove(&key);
+                self.client.anonymous_challenges.remove(&self.source_key());
+            }
         }
         answer
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
-use http::header::{ACCEPT_ENCODING, CONTENT_RANGE, RANGE};
+use http::header::{ACCEPT_ENCODING, CONTENT_RANGE, RANGE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_base::headers::loop_detection::{PassedClusters, passed_through};
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
@@ -15,23 +15,18 @@ use roadstead_base::limits::concurrency::Requesters;
 use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_storage::parallel_ranges::{ByteStream, RangeSource};
+use roadstead_storage::parallel_ranges::{ByteStream, Host, RangeSource};
 
 use super::blob_requests::parse_content_range;
 use super::deadline::Deadline;
 use super::headers::header;
 use super::send::{FinalHop, Purpose, UpstreamRequest};
-use crate::client::{Hop, RANGES_PAUSE, UpstreamClient};
+use crate::client::{Hop, LIMIT_REMEMBERED_FOR, RANGES_PAUSE, UpstreamClient};
 use crate::error::UpstreamAnswer;
 use crate::health::by_source::Circuit;
 
 /// The label of these requests in metrics.
 const KIND: &str = "blob_range";
-
-/// How long a source gets no ranges after a response that says that the server is busy.
-const PAUSE_IF_BUSY: Duration = Duration::from_secs(10);
-/// The same if the registry itself limits the requests for blobs. Ranges would use up that limit again, and fail other pulls.
-const PAUSE_IF_LIMITED: Duration = Duration::from_secs(24 * 3600);
 
 /// The ranges of a blob at the server that sends it: the target of the registry's redirect, if there is one.
 pub struct BlobRanges {
@@ -50,6 +45,10 @@ pub struct BlobRanges {
 }
 
 impl BlobRanges {
+    pub fn host(&self) -> Arc<Host> {
+        self.client.host(&self.at.chain.url)
+    }
+
     fn is_at_registry(&self) -> bool {
         self.view.upstream.settings.url.is_origin_of(&self.at.chain.url)
     }
@@ -81,11 +80,15 @@ impl RangeSource<ExchangeError> for BlobRanges {
             client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
         if !is_range(&response, &range, self.size) {
+            client.give_way(&at.chain.url, response.status);
             match response.status {
-                StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => client.avoid_ranges(view, PAUSE_IF_LIMITED),
-                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
-                    client.avoid_ranges(view, PAUSE_IF_BUSY);
+                // The registry limits its requests, and not its connections. Any ranges would use up that limit again.
+                StatusCode::TOO_MANY_REQUESTS
+                    if self.is_at_registry() && response.headers.contains_key(RETRY_AFTER) =>
+                {
+                    client.avoid_ranges(view, LIMIT_REMEMBERED_FOR);
                 }
+                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {}
                 status if status.is_success() || !self.has_worked.load(Ordering::Relaxed) => {
                     client.avoid_ranges(view, RANGES_PAUSE);
                 }

@@ -20,7 +20,7 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
 
-use super::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
+use super::classify_response::{StatusResponse, check_content, is_broken_link, retry_after, web_page};
 use super::deadline::Deadline;
 use super::deadline::preparation::Preparation;
 use super::named_host::host_of;
@@ -35,6 +35,10 @@ use crate::health::by_source::Circuit;
 
 /// How long the request for a blob keeps its slot, if the password has just been accepted.
 const ACCEPTED_PASSWORD_WAIT: Duration = Duration::from_millis(250);
+
+/// How long a request that was refused beside speed-ups waits for their connections to close. It doubles.
+const FIRST_PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(100);
+const REFUSALS_MAX: u32 = 5;
 
 type RequestResult = Result<UpstreamAnswer<HttpResponse>, UpstreamFault>;
 
@@ -209,14 +213,21 @@ impl<'a> UpstreamRequest<'a> {
             method: self.method.clone(),
             chain: RedirectChain::new(url, None),
             sign_ins: 0,
+            refusals: 0,
         };
         loop {
             let (response, password_slot) = next.send().await?;
             let status = response.status;
-            if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
+            if let Some(pause) = next.pause_for_speed_ups(&response) {
+                drop((response, password_slot));
+                tokio::time::sleep(pause).await;
+            } else if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
                 next.accepted(&response)?;
                 // Signed URLs do not accept HEAD.
                 if !is_redirect(status) || self.is_head_probe() {
+                    if self.kind == "blob_get" {
+                        client.blob_origins.insert(view.source.clone(), Origin::of(&next.chain.url));
+                    }
                     self.final_hop.get_or_init(|| FinalHop { chain: next.chain, authorization: next.authorization });
                     return Ok(UpstreamAnswer::Here(response));
                 }
@@ -242,6 +253,8 @@ struct NextRequest<'a> {
     authorization: Option<Authorization>,
     /// Challenges of the current origin that were answered.
     sign_ins: usize,
+    /// Refusals that the gateway's own speed-ups may have caused.
+    refusals: u32,
 }
 
 impl NextRequest<'_> {
@@ -254,6 +267,25 @@ impl NextRequest<'_> {
         self.authorization.as_ref().is_some_and(Authorization::is_password)
     }
 
+    /// Whether the registry has redirected its last blob. A redirect needs no connection of its own.
+    fn expects_redirect(&self) -> bool {
+        let SignIn { client, view, .. } = self.sign_in;
+        let is_elsewhere = |origin| origin != Origin::of(&self.chain.url);
+        self.is_own() && client.blob_origins.get(&view.source).is_some_and(is_elsewhere)
+    }
+
+    /// If the gateway's own ranges or prefetches may have caused a refusal, ends them. Returns when to repeat the request.
+    fn pause_for_speed_ups(&mut self, response: &HttpResponse) -> Option<Duration> {
+        let SignIn { client, deadline, .. } = self.sign_in;
+        if !client.give_way(&self.chain.url, response.status) || self.refusals == REFUSALS_MAX {
+            return None;
+        }
+        let pause = retry_after(&response.headers, client.clock.now()).unwrap_or_default();
+        let pause = pause.max(FIRST_PAUSE_AFTER_REFUSAL * 2u32.pow(self.refusals));
+        self.refusals += 1;
+        Some(pause).filter(|pause| *pause < deadline.remaining() / 2)
+    }
+
     /// Also returns the slot in which a password was sent. It is kept until the response is understood.
     async fn send(&self) -> Result<(HttpResponse, Option<Slot>), UpstreamFault> {
         let SignIn { client, view, deadline, .. } = self.sign_in;
@@ -263,7 +295,7 @@ impl NextRequest<'_> {
             method: self.method.clone(),
             url: &self.chain.url,
             headers: self.original.headers.clone(),
-            bulk: self.original.is_blob() && self.method == Method::GET,
+            bulk: self.original.is_blob() && self.method == Method::GET && !self.expects_redirect(),
             referred_by: self.chain.referred_by,
         };
         let response = match self.original.preparation.filter(|_| self.is_own()) {

@@ -26,6 +26,11 @@ fn causes<'a>(
     std::iter::successors(Some(error), |error| error.source())
 }
 
+/// Whether the server has closed an HTTP/1.1 connection in place of a response.
+pub(super) fn is_closed_unanswered(error: &reqwest::Error) -> bool {
+    causes(error).filter_map(|cause| cause.downcast_ref()).any(hyper::Error::is_incomplete_message)
+}
+
 const SEE_AUTHORITIES: &str =
     "add its certificate authority to the upstream with `--upstream-ca FILE`, or for all upstreams with upstream_ca";
 const SEE_IDENTITY: &str = "it requires a client certificate, or refuses the one that was sent: see client_certificate in an \

@@ -24,15 +24,14 @@ use roadstead_proto::limits;
 use url::{Host, Url};
 
 use super::connection_settings::{Certificates, ConnectionSettings, HttpVersion, Transport};
-use super::error::{chain, connection_error, exchange_error};
+use super::error::{chain, connection_error, exchange_error, is_closed_unanswered};
 use super::ipv6_tunnel::{TunnelClient, tunnel_client};
 use super::private_addresses::{
     GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, on_behalf_of,
 };
 
-/// How long an unused connection to an upstream is kept. Common load balancers close theirs after 60 s. The gateway
-/// closes first, because a request on a connection that is just being closed fails.
-const UPSTREAM_CONNECTION_IDLE: Duration = Duration::from_secs(50);
+/// How long an unused connection to an upstream is kept, as in Go's clients. A NAT forgets it after four minutes at the earliest.
+const UPSTREAM_CONNECTION_IDLE: Duration = Duration::from_secs(90);
 /// Unused connections kept per upstream host: several times as many as one node's pull opens at once.
 const UPSTREAM_CONNECTIONS_IDLE_MAX: usize = 32;
 /// Flow control window of an HTTP/2 response. With a latency of 80 ms, 8 MiB allow 100 MB/s and the protocol's 64 KiB
@@ -286,7 +285,13 @@ impl ReqwestExchange {
         let sent = async {
             let failed = |error| exchange_error(error, timeout, proxy);
             let Some(tunnel) = clients.ipv6_tunnel.as_ref().filter(|_| needs_tunnel) else {
-                return request.send().await.map_err(failed);
+                // A server may close an idle connection just when it is used again. Downloads repeat their requests themselves.
+                let again = request.try_clone().filter(|_| !bulk);
+                return match (request.send().await, again) {
+                    (Err(error), Some(again)) if is_closed_unanswered(&error) => again.send().await,
+                    (sent, _) => sent,
+                }
+                .map_err(failed);
             };
             let request = request.header(USER_AGENT, AGENT).build().and_then(TryInto::try_into).map_err(failed)?;
             let response = tunnel.request(request).await.map_err(|error| connection_error(&error, true, proxy))?;

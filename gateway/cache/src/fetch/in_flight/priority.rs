@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Whether a download runs for a client or as a prefetch. A prefetch becomes a client download as soon as a client requests the
 /// blob.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DownloadPriority {
     /// For a prefetch: the size stated by the manifest.
     prefetch: Option<u64>,
@@ -13,16 +13,18 @@ pub(crate) struct DownloadPriority {
     is_requested: watch::Sender<bool>,
     /// Cancelled when the task of the download has ended.
     ended: CancellationToken,
+    /// Ends that task.
+    pub(crate) abandoned: CancellationToken,
 }
 
 impl DownloadPriority {
     pub(crate) fn client() -> Self {
-        Self { prefetch: None, is_requested: watch::Sender::new(true), ended: CancellationToken::new() }
+        Self { is_requested: watch::Sender::new(true), ..Self::default() }
     }
 
     /// `size` is the size stated by the manifest.
     pub(crate) fn prefetch(size: u64) -> Self {
-        Self { prefetch: Some(size), is_requested: watch::Sender::new(false), ended: CancellationToken::new() }
+        Self { prefetch: Some(size), ..Self::default() }
     }
 
     /// Whether the download started as a prefetch.

@@ -92,7 +92,7 @@ impl UpstreamDownload<'_> {
         answer.map(|answer| answer.map(|body| self.split(body)))
     }
 
-    /// Lets a body continue by several connections if it is slow.
+    /// Lets a body continue by several connections if that helps.
     fn split(&self, mut body: BlobBody) -> BlobBody {
         if let (Some(ranges), Some(at), Some(size)) = (self.ranges, body.ranges_at.take(), body.size) {
             let source = BlobRanges {
@@ -105,8 +105,7 @@ impl UpstreamDownload<'_> {
                 size,
                 has_worked: false.into(),
             };
-            body.body =
-                ranges.split(body.body, body.offset..size, self.download.source.base.as_str(), Arc::new(source));
+            body.body = ranges.split(body.body, body.offset..size, &source.host(), Arc::new(source));
         }
         body
     }

@@ -29,7 +29,7 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::limits;
 use roadstead_storage::blob::{BlobStore, BlobStream};
 use roadstead_storage::error::StorageError;
-use roadstead_storage::parallel_ranges::{ByteStream, ParallelRanges, RangeSource};
+use roadstead_storage::parallel_ranges::{ByteStream, Host, ParallelRanges, RangeSource};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -71,6 +71,7 @@ impl Default for RegionTimeouts {
 struct OtherRegion {
     region: RegionId,
     store: Arc<dyn BlobStore>,
+    host: Arc<Host>,
     away_until: Mutex<Option<Instant>>,
 }
 
@@ -82,11 +83,11 @@ pub(super) struct RegionCopy {
 }
 
 impl RegionCopy {
-    /// The bytes from `offset` on, where it was opened, by several connections if they are slow.
+    /// The bytes from `offset` on, where it was opened, by several connections if that helps.
     pub(super) fn split(self, ranges: Option<&ParallelRanges>, offset: u64) -> ByteStream<CopyError> {
         let Some(ranges) = ranges else { return self.bytes };
-        let region = self.ranges.other.region.to_string();
-        ranges.split(self.bytes, offset..self.location.size, &region, Arc::new(self.ranges))
+        let host = Arc::clone(&self.ranges.other.host);
+        ranges.split(self.bytes, offset..self.location.size, &host, Arc::new(self.ranges))
     }
 }
 
@@ -138,7 +139,10 @@ impl Regions {
     pub fn new(stores: HashMap<RegionId, Arc<dyn BlobStore>>, metrics: RegionMetrics) -> Self {
         stores.keys().for_each(|region| metrics.add_region(region));
         let other = |(region, store): (RegionId, _)| {
-            (region.clone(), Arc::new(OtherRegion { region, store, away_until: Mutex::default() }))
+            (
+                region.clone(),
+                Arc::new(OtherRegion { region, store, host: Arc::default(), away_until: Mutex::default() }),
+            )
         };
         let unreadable = Cache::new(limits::TOKENS_IN_MEMORY);
         Self { others: stores.into_iter().map(other).collect(), unreadable, times: RegionTimeouts::default(), metrics }

@@ -10,7 +10,7 @@
 //! A client that requests a blob during its prefetch joins it. It then counts as that client's download, and its slot is released.
 //!
 //! A failed prefetch fails no pull, and a later pull of the manifest repeats it. Prefetching pauses while an upstream fails or
-//! results cannot be stored.
+//! results cannot be stored. If its host refuses a request because it is busy, a prefetch that no client has joined ends at once.
 
 mod select_blobs;
 
@@ -32,6 +32,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
+use roadstead_storage::parallel_ranges::SpeedUp;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::by_source::Circuit;
 use tokio_util::sync::CancellationToken;
@@ -113,8 +114,8 @@ enum PrefetchPause {
 enum Outcome {
     /// The image has the blob, a client is downloading it, or the upstream does not have it.
     Done(&'static str),
-    /// The blob is being downloaded for another repository, or by another gateway.
-    Elsewhere,
+    /// The blob is being downloaded for another repository or by another gateway, or its host accepts no further connection.
+    Later(&'static str),
     Failed(&'static str),
 }
 
@@ -196,10 +197,8 @@ impl Prefetcher {
         if !matches!(outcome, Outcome::Done(_)) {
             self.started.insert(manifest, started, PREFETCH_PAUSE);
         }
-        self.metrics.ended(match outcome {
-            Outcome::Done(label) | Outcome::Failed(label) => label,
-            Outcome::Elsewhere => "elsewhere",
-        });
+        let (Outcome::Done(label) | Outcome::Later(label) | Outcome::Failed(label)) = outcome;
+        self.metrics.ended(label);
     }
 
     /// Prefetches a blob when it is its turn. If it is being downloaded elsewhere, content access is obtained afterwards.
@@ -209,7 +208,7 @@ impl Prefetcher {
             let slot = self.running.take(&queued.view.pulling_group()).await;
             self.blobs.quiet().await;
             let outcome = self.prefetch(queued).await;
-            if !matches!(outcome, Outcome::Elsewhere) || pause > PREFETCH_WAIT_MAX / 2 {
+            if !matches!(outcome, Outcome::Later(_)) || pause > PREFETCH_WAIT_MAX / 2 {
                 return outcome;
             }
             drop(slot);
@@ -267,22 +266,29 @@ impl Prefetcher {
                 UpstreamAnswer::Here(None) => {}
             }
         }
+        let Some(speed_up) = client.speed_up(view) else { return Outcome::Later("limited") };
         if let Some(download) = downloads.prefetch(&target, blob.size, looked_up.unreadable) {
-            return self.await_download(&download).await;
+            return self.await_download(&download, speed_up).await;
         }
         match downloads.find(&target.source(), &blob.digest) {
             Some(running) if running.admits(view.upstream.id, repository) => Outcome::Done("running"),
-            _ => Outcome::Elsewhere,
+            _ => Outcome::Later("elsewhere"),
         }
     }
 
     /// Waits until a download that a prefetch has started ends, or a client joins it.
-    async fn await_download(&self, download: &Download) -> Outcome {
+    async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> Outcome {
         let BlobTarget { view, repository, digest, .. } = download.target();
         // Inserted at the start, because a client may request the blob while it is being prefetched.
         self.unused.insert(*digest, ());
         let _running = self.metrics.running();
-        if !download.priority().ended_as_prefetch().await {
+        let ended = || download.priority().ended_as_prefetch();
+        if speed_up.run(ended()).await.is_none() {
+            self.pause(PrefetchPause::Upstream(view.upstream.id), limits::FAULT_TTL);
+            self.blobs.downloads.abandon_prefetch(download);
+        }
+        drop(speed_up);
+        if !ended().await {
             return Outcome::Done("promoted");
         }
         let is_kept = self.blobs.metadata.cached(view, repository, digest).is_some();
@@ -299,7 +305,7 @@ impl Prefetcher {
                 self.pause(PrefetchPause::Store(view.pulling_group()), PREFETCH_PAUSE);
                 Outcome::Failed("not_stored")
             }
-            DownloadState::Failed(DownloadError::Elsewhere) => Outcome::Elsewhere,
+            DownloadState::Failed(DownloadError::Elsewhere) => Outcome::Later("elsewhere"),
             DownloadState::Failed(failure) => {
                 debug!(%digest, upstream = %view.label, failure = failure.detail(), "a prefetch failed");
                 if matches!(failure, DownloadError::Spool(_)) {

@@ -1,23 +1,12 @@
-//! How many ranges of one object are read at once.
+//! How many chunks of one object are loaded at once.
 
-use std::time::Duration;
+use crate::parallel_ranges::read_ahead::Sample;
 
 /// Most layers end after a few rounds, so there is no time to begin with two.
 const FIRST: usize = 8;
 const MOST: usize = 16;
 /// With this many, the next request is sent while the last one is answered.
 const OVERLAPPING: usize = 2;
-
-/// A range that the reader has passed.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Sample {
-    /// From its request to its last byte.
-    pub(super) took: Duration,
-    /// From its last byte until the reader had taken it.
-    pub(super) unread: Duration,
-    /// Bytes per second.
-    pub(super) speed: f64,
-}
 
 /// Changes by one with each range, so that it doubles or collapses in one round.
 #[derive(Debug)]
@@ -53,6 +42,8 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     /// The size after many ranges, if each connection has a speed of 10 and all together that of `link`.

@@ -1,0 +1,174 @@
+//! Reads local files without hashing them again: those of a directory and of the disk tier.
+//!
+//! Hashing a block costs more than sending it. So once a block of a file was verified, further readers get it straight from the
+//! kernel's page cache, as long as the file is unchanged:
+//!
+//! - After each read, the inode and its time of change are compared. No user can set that time.
+//! - A write through a memory mapping need not change it, so the file must be writable by this user only.
+//! - Bytes that come from the disk again may have been damaged there, so a read that would wait for the disk fails.
+//!
+//! After any failure the file is forgotten and read the usual way, which verifies it and reports what is wrong.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use quick_cache::sync::Cache;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::offload::offload;
+use rustix::fs::{Mode, OFlags};
+use tokio::time::{Instant, timeout};
+
+use crate::checksums::BLOCK_BYTES;
+use crate::disk_tier::SLOW_READ;
+use crate::memory_use::buffer_pool::Pool;
+
+/// Each takes some 400 bytes of memory.
+const FILES_MAX: usize = 10_000;
+/// Bounds what these checks miss, such as damaged pages that another program has loaded from the disk.
+const VERIFIED_FOR: Duration = Duration::from_secs(10 * 60);
+/// The clock of a file system is coarse: a second change within this time may get the same time of change.
+const CLOCK_TICK: Duration = Duration::from_millis(50);
+
+/// Differs after each change of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Version {
+    inode: (u64, u64),
+    changed_at: Duration,
+    owner: u32,
+    others_may_write: bool,
+}
+
+impl Version {
+    fn of(file: &File) -> Option<Self> {
+        let metadata = file.metadata().ok()?;
+        let changed_at = Duration::new(metadata.ctime().try_into().ok()?, metadata.ctime_nsec() as u32);
+        Some(Self {
+            inode: (metadata.dev(), metadata.ino()),
+            changed_at,
+            owner: metadata.uid(),
+            others_may_write: metadata.mode() & 0o022 != 0,
+        })
+    }
+
+    /// Whether the next change will show. It may not on a file system that has only whole seconds.
+    fn is_reliable(&self) -> bool {
+        self.owner == rustix::process::geteuid().as_raw()
+            && !self.others_may_write
+            && self.changed_at.subsec_nanos() != 0
+            && UNIX_EPOCH.elapsed().is_ok_and(|now| now > self.changed_at + CLOCK_TICK)
+    }
+}
+
+/// One version of the file of an object.
+#[derive(Debug)]
+pub(crate) struct VerifiedFile {
+    path: PathBuf,
+    version: Version,
+    since: Instant,
+    /// Whether each block was verified.
+    blocks: Box<[AtomicBool]>,
+}
+
+impl VerifiedFile {
+    fn has(&self, at: u64) -> bool {
+        self.blocks[(at / BLOCK_BYTES) as usize].load(Ordering::Relaxed)
+    }
+
+    /// Notes that the block at byte `at` was verified.
+    pub(crate) fn add(&self, at: u64) {
+        self.blocks[(at / BLOCK_BYTES) as usize].store(true, Ordering::Relaxed);
+    }
+}
+
+/// See the module documentation.
+#[derive(Debug)]
+pub struct VerifiedFiles {
+    /// By object and size.
+    files: Cache<(ObjectKey, u64), Arc<VerifiedFile>>,
+    pool: Arc<Pool>,
+}
+
+impl Default for VerifiedFiles {
+    fn default() -> Self {
+        Self { files: Cache::new(FILES_MAX), pool: Arc::default() }
+    }
+}
+
+impl VerifiedFiles {
+    fn get(&self, key: &(ObjectKey, u64)) -> Option<Arc<VerifiedFile>> {
+        self.files.get(key).filter(|file| file.since.elapsed() < VERIFIED_FOR)
+    }
+
+    /// Where to note the blocks of `file` that are read after this call and then verified. `None` if a change might not show.
+    pub(crate) fn entry(&self, object: ObjectKey, size: u64, path: PathBuf, file: &File) -> Option<Arc<VerifiedFile>> {
+        let version = Version::of(file).filter(Version::is_reliable)?;
+        let known = self.get(&(object, size)).filter(|known| known.version == version);
+        Some(known.unwrap_or_else(|| {
+            let blocks = (0..size.div_ceil(BLOCK_BYTES)).map(|_| AtomicBool::new(false)).collect();
+            let new = Arc::new(VerifiedFile { path, version, since: Instant::now(), blocks });
+            self.files.insert((object, size), Arc::clone(&new));
+            new
+        }))
+    }
+
+    /// Opens the file of an object of `size` bytes, if its block with byte `at` was verified.
+    pub(crate) async fn open(&self, object: ObjectKey, size: u64, at: u64) -> Option<OpenFile> {
+        let key = (object, size);
+        let verified = self.get(&key).filter(|file| file.has(at))?;
+        let path = verified.path.clone();
+        // The file may have been replaced by a link or a pipe.
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let opened = timeout(SLOW_READ, offload(move || rustix::fs::open(path, flags, Mode::empty()))).await;
+        let Ok(Ok(Ok(file))) = opened else {
+            self.files.remove(&key);
+            return None;
+        };
+        Some(OpenFile { key, file: file.into(), verified })
+    }
+
+    /// Reads one whole block. `None` unless it was verified and is unchanged. Never waits for the disk.
+    pub(crate) fn read(&self, OpenFile { key, file, verified }: &OpenFile, range: Range<u64>) -> Option<Bytes> {
+        if !verified.has(range.start) {
+            return None;
+        }
+        let mut block = self.pool.take_filled((range.end - range.start) as usize);
+        let is_read = read_cached(file, &mut block, range.start).is_ok_and(|read| read == block.len());
+        if !is_read || Version::of(file) != Some(verified.version) {
+            // Other readers have the entry too, and this read has made the kernel load the missing pages.
+            verified.blocks.iter().for_each(|block| block.store(false, Ordering::Relaxed));
+            self.files.remove(key);
+            return None;
+        }
+        Some(self.pool.share(block))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct OpenFile {
+    key: (ObjectKey, u64),
+    file: File,
+    verified: Arc<VerifiedFile>,
+}
+
+/// Reads from the page cache only. overlayfs refuses this. So does NFS, whose times of change may be out of date anyway.
+#[cfg(target_os = "linux")]
+fn read_cached(file: &File, block: &mut [u8], at: u64) -> io::Result<usize> {
+    const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+    match rustix::io::preadv2(file, &mut [io::IoSliceMut::new(block)], at, rustix::io::ReadWriteFlags::NOWAIT) {
+        // It has no disk to wait for.
+        Err(_) if rustix::fs::fstatfs(file)?.f_type == TMPFS_MAGIC => Ok(rustix::io::pread(file, block, at)?),
+        read => Ok(read?),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_cached(_: &File, _: &mut [u8], _: u64) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}

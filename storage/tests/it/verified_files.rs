@@ -1,0 +1,136 @@
+//! A file that was verified is not hashed again while it is unchanged. There is no memory tier.
+#![cfg(target_os = "linux")]
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::TryStreamExt as _;
+use object_store::memory::InMemory;
+use opentelemetry::metrics::MeterProvider as _;
+use opentelemetry_sdk::metrics::SdkMeterProvider;
+use prometheus::Registry;
+use roadstead_storage::blob::BlobStore;
+use roadstead_storage::config::{Config, DiskConfig};
+use roadstead_storage::testing::sample::{Sample, checksum_keys};
+use tempfile::TempDir;
+
+use crate::metrics::{Scrape, scraped_provider};
+use crate::stores::{MIB, tier_over};
+
+struct World {
+    store: Arc<dyn BlobStore>,
+    sample: Sample,
+    file: PathBuf,
+    registry: Registry,
+    _provider: SdkMeterProvider,
+    _folder: TempDir,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    Directory,
+    DiskTier,
+}
+
+impl World {
+    /// Reads an object of two chunks until both come from its verified file.
+    async fn verified(place: Place) -> Self {
+        // In a container, /tmp is on overlayfs, which has no verified files.
+        let folder = TempDir::new_in("/dev/shm").unwrap();
+        let (registry, provider) = scraped_provider();
+        let meter = provider.meter("roadstead");
+        let mut config = Config { memory_bytes: 0, min_free_bytes: 0, ..Config::local(folder.path()) };
+        let (store, files) = if place == Place::Directory {
+            let opened = roadstead_storage::open(&config, &checksum_keys(), &meter).await.unwrap();
+            (opened.store, folder.path().join("sha256"))
+        } else {
+            config.disk = Some(DiskConfig { path: folder.path().into(), max_bytes: None });
+            let bucket = tier_over(Arc::new(InMemory::new())).await;
+            (roadstead_storage::open::stack(bucket, &config, &meter).await, folder.path().into())
+        };
+        let sample = Sample::new(5 * MIB as usize, 1);
+        sample.put(&*store).await;
+        let mut world = Self { store, sample, file: PathBuf::new(), registry, _provider: provider, _folder: folder };
+        world.chunks_from_file().await;
+        if let Some(disk) = world.store.disk_tier() {
+            disk.settled().await;
+        }
+        let paths = fs::read_dir(files).unwrap().map(|entry| entry.unwrap().path());
+        world.file = paths.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+        // Whatever the umask is.
+        fs::set_permissions(&world.file, Permissions::from_mode(0o644)).unwrap();
+        let began = Instant::now();
+        while world.chunks_from_file().await < 2 {
+            assert!(began.elapsed() < Duration::from_secs(60), "the file is hashed again and again");
+        }
+        world
+    }
+
+    async fn chunks_from_file(&self) -> u64 {
+        let count = || {
+            Scrape::of(&self.registry).value("roadstead_storage_chunk_lookups_total", &["file"]).unwrap_or(0.0) as u64
+        };
+        let before = count();
+        assert!(self.sample.read(&*self.store).await.unwrap() == self.sample.bytes);
+        count() - before
+    }
+}
+
+/// Changes a byte, and hides that as far as a program can.
+fn forge(path: &Path) {
+    let file = File::options().write(true).open(path).unwrap();
+    let modified = file.metadata().unwrap().modified().unwrap();
+    file.write_all_at(b"forged", 2 * MIB).unwrap();
+    file.set_modified(modified).unwrap();
+}
+
+fn replace(path: &Path) {
+    let other = path.with_extension("other");
+    fs::copy(path, &other).unwrap();
+    forge(&other);
+    fs::rename(other, path).unwrap();
+}
+
+#[tokio::test]
+async fn a_change_is_found_in_a_directory_and_healed_in_the_disk_tier() {
+    for change in [forge, replace] {
+        let world = World::verified(Place::Directory).await;
+        change(&world.file);
+        assert!(world.sample.read(&*world.store).await.is_err());
+        drop(world);
+
+        let world = World::verified(Place::DiskTier).await;
+        change(&world.file);
+        assert_eq!(world.chunks_from_file().await, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_change_during_a_read_does_not_reach_the_reader() {
+    let World { store, sample, file, .. } = &World::verified(Place::DiskTier).await;
+    let mut body = store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
+    let first = body.try_next().await.unwrap().unwrap();
+    forge(file);
+    assert!(body.try_collect::<Vec<_>>().await.unwrap().concat() == sample.bytes[first.len()..]);
+}
+
+#[tokio::test]
+async fn a_file_is_hashed_again_after_ten_minutes() {
+    let world = World::verified(Place::Directory).await;
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(600)).await;
+    tokio::time::resume();
+    assert_eq!(world.chunks_from_file().await, 0);
+}
+
+#[tokio::test]
+async fn a_file_that_other_users_may_write_is_always_hashed() {
+    let world = World::verified(Place::Directory).await;
+    fs::set_permissions(&world.file, Permissions::from_mode(0o664)).unwrap();
+    // This takes longer than a change needs to settle.
+    drop(World::verified(Place::Directory).await);
+    assert_eq!([world.chunks_from_file().await, world.chunks_from_file().await], [0, 0]);
+}
