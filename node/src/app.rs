@@ -6,13 +6,14 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::network::NetSnapshot;
 use openraft::{RaftMetrics, RaftNetworkFactory, ServerState};
+use parking_lot::Mutex;
 use roadstead_proto::epoch::Revision;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -327,7 +328,7 @@ impl Node {
         let is_waiting = metrics.membership_config.membership().nodes().next().is_none();
         let is_superseded = self.membership.leadership.is_superseded(&metrics);
         let state = if is_superseded { ServerState::Follower } else { metrics.state };
-        let log_entries = self.log().as_ref().map_or(0, |log| log.file.length());
+        let log_entries = self.log.lock().as_ref().map_or(0, |log| log.file.length());
         let size = |name: &str| std::fs::metadata(self.directory.join(name)).map_or(0, |file| file.len());
         Status {
             cluster: self.cluster().unwrap_or_default().to_owned(),
@@ -357,10 +358,6 @@ impl Node {
         let _ = self.close().await;
     }
 
-    fn log(&self) -> std::sync::MutexGuard<'_, Option<OpenLog>> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Shuts down. Transfers the leadership, makes all applied entries durable, and closes the files before it returns.
     /// A second call does nothing.
     ///
@@ -376,7 +373,7 @@ impl Node {
 
     /// Shuts down without transferring the leadership.
     pub(crate) async fn close(&self) -> io::Result<()> {
-        let Some(OpenLog { file, closed: log_closed, writer, disk_waits, _lock }) = self.log().take() else {
+        let Some(OpenLog { file, closed: log_closed, writer, disk_waits, _lock }) = self.log.lock().take() else {
             return Ok(());
         };
         self.stop.token().cancel();

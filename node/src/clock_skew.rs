@@ -4,9 +4,10 @@
 //! nothing: its own clock gives each command its time.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_proto::clock::{Clock, ClockReading};
 use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp, WrongClock};
 
@@ -31,7 +32,7 @@ impl ClockSkew {
     }
 
     fn readings(&self) -> MutexGuard<'_, BTreeMap<String, ClockReading>> {
-        let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readings = self.readings.lock();
         let now = self.clock.monotonic();
         readings.retain(|_, reading| now.since(reading.at) < READING_VALIDITY);
         readings

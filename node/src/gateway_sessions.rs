@@ -6,8 +6,8 @@
 //! machine, a stopped process).
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use roadstead_proto::cache::lease::{SESSION_TTL, SessionId};
 use roadstead_proto::metadata::fleet::{Fleet, MergedSources, Report};
 use roadstead_proto::metadata::row::Session;
@@ -45,24 +45,20 @@ impl LeaderTerm {
 }
 
 impl Sessions {
-    fn lock(&self) -> MutexGuard<'_, Option<LeaderTerm>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Discards all keep-alives, because this member does not lead any more.
     pub(crate) fn clear(&self) {
-        *self.lock() = None;
+        *self.0.lock() = None;
     }
 
     /// Records a keep-alive of `session` at `now`, received while this member leads in `term`.
     pub(crate) fn record_keep_alive(&self, term: u64, session: SessionId, report: &Report, now: Monotonic) {
         let heartbeat = Heartbeat { at: now, report: Some(report.clone()) };
-        current(&mut self.lock(), term, now).heartbeats.insert(session, heartbeat);
+        current(&mut self.0.lock(), term, now).heartbeats.insert(session, heartbeat);
     }
 
     /// The reports of the `open` sessions, while this member leads in `term`.
     pub(crate) fn fleet(&self, term: u64, open: Vec<(SessionId, Session)>, now: Monotonic) -> Fleet {
-        let mut leader_term = self.lock();
+        let mut leader_term = self.0.lock();
         let leader_term = current(&mut leader_term, term, now);
         let mut merged = MergedSources::default();
         for Heartbeat { at, report } in leader_term.heartbeats.values() {
@@ -78,7 +74,7 @@ impl Sessions {
 
     /// The `open` sessions that have sent no keep-alive for [`SESSION_TTL`].
     pub(crate) fn expired(&self, term: u64, now: Monotonic, open: &[SessionId]) -> Vec<SessionId> {
-        let mut leader_term = self.lock();
+        let mut leader_term = self.0.lock();
         let leader_term = current(&mut leader_term, term, now);
         if now.since(leader_term.checked_at) >= SESSION_TTL {
             leader_term.counting_since = now;

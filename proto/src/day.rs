@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use chrono::NaiveDate;
+
 use crate::time::Timestamp;
 
 /// A day of UTC: days since 1970-01-01.
@@ -32,40 +34,12 @@ impl Day {
     pub fn before(self, days: u32) -> Self {
         Self(self.0.saturating_sub(days))
     }
-
-    /// Year, month and day of the month, by Howard Hinnant's `civil_from_days`: years begin in March, and an era has 400 of them.
-    fn civil(self) -> (u64, u64, u64) {
-        let days = u64::from(self.0) + 719_468;
-        let era = days / 146_097;
-        let day_of_era = days % 146_097;
-        let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let months_from_march = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * months_from_march + 2) / 5 + 1;
-        let month = if months_from_march < 10 { months_from_march + 3 } else { months_from_march - 9 };
-        (year_of_era + era * 400 + u64::from(month <= 2), month, day)
-    }
-
-    /// The inverse of [`Day::civil`]; `None` if the date does not exist.
-    fn from_civil(year: u64, month: u64, day: u64) -> Option<Self> {
-        let march_year = year.checked_sub(u64::from(month <= 2))?;
-        let era = march_year / 400;
-        let year_of_era = march_year % 400;
-        let months_from_march = if month > 2 { month - 3 } else { month + 9 };
-        let day_of_year = (153 * months_from_march + 2) / 5 + day - 1;
-        let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-        let days = (era * 146_097 + day_of_era).checked_sub(719_468)?;
-        let parsed = Self(u32::try_from(days).ok()?);
-        // The arithmetic accepts the 31st of April as the 1st of May.
-        (parsed.civil() == (year, month, day)).then_some(parsed)
-    }
 }
 
 /// Formats as `2026-11-27`.
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (year, month, day) = self.civil();
-        write!(f, "{year:04}-{month:02}-{day:02}")
+        i32::try_from(self.0).ok().and_then(NaiveDate::from_epoch_days).unwrap_or(NaiveDate::MAX).fmt(f)
     }
 }
 
@@ -78,19 +52,10 @@ impl FromStr for Day {
     type Err = DayError;
 
     fn from_str(text: &str) -> Result<Self, DayError> {
-        let number = |part: &str, digits: usize| {
-            let has_only_digits = part.len() == digits && part.bytes().all(|byte| byte.is_ascii_digit());
-            has_only_digits.then(|| part.parse().ok()).flatten()
-        };
-        let parsed = || {
-            let (year, rest) = text.split_once('-')?;
-            let (month, day) = rest.split_once('-')?;
-            let year = number(year, 4)?;
-            let month = number(month, 2)?;
-            let day = number(day, 2)?;
-            ((1..=12).contains(&month) && day >= 1).then(|| Self::from_civil(year, month, day)).flatten()
-        };
-        parsed().ok_or(DayError)
+        let date: NaiveDate = text.parse().map_err(|_| DayError)?;
+        // The library also accepts signs, spaces and fewer digits.
+        let is_exact = text.len() == "2026-11-27".len() && date.to_string() == text;
+        u32::try_from(date.to_epoch_days()).ok().filter(|_| is_exact).map(Self).ok_or(DayError)
     }
 }
 

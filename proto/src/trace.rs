@@ -7,9 +7,10 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::task::futures::TaskLocalFuture;
 
 use crate::records::story::Step;
@@ -170,11 +171,6 @@ impl Trace {
         Self(Arc::new(SharedTrace { began, root, state: Mutex::new(TraceState { is_exported, ..Default::default() }) }))
     }
 
-    fn state(&self) -> MutexGuard<'_, TraceState> {
-        // Each critical section leaves a consistent value, so a poisoned lock can be used.
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The time since the request arrived.
     pub fn elapsed(&self) -> Duration {
         self.0.began.elapsed()
@@ -197,7 +193,7 @@ impl Trace {
 
     /// Takes the steps so far.
     pub fn take_steps(&self) -> Vec<Step> {
-        std::mem::take(&mut self.state().steps)
+        std::mem::take(&mut self.0.state.lock().steps)
     }
 
     /// Ends the request. If the trace is sampled or `is_kept`, exports it and returns the span of the whole request.
@@ -205,7 +201,7 @@ impl Trace {
         let Some((context, parent)) = self.0.root else { return Span(None) };
         let is_exported = is_kept || context.is_sampled;
         let waiting = {
-            let mut state = self.state();
+            let mut state = self.0.state.lock();
             state.is_exported = Some(is_exported);
             std::mem::take(&mut state.waiting)
         };
@@ -217,7 +213,7 @@ impl Trace {
     }
 
     fn add(&self, span: SpanRecord) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         match (state.is_exported, EXPORTER.get()) {
             (Some(true), Some(exporter)) => {
                 drop(state);
@@ -237,7 +233,7 @@ fn current() -> Option<Scope> {
 pub fn step(step: impl FnOnce() -> Step) {
     let Some(Scope { trace, has_steps: true }) = current() else { return };
     let step = Step { after: trace.elapsed(), ..step() };
-    let steps = &mut trace.state().steps;
+    let steps = &mut trace.0.state.lock().steps;
     if steps.len() == STEPS_MAX {
         steps.remove(STEPS_MAX / 2);
     }

@@ -5,9 +5,10 @@ use std::any::Any;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 
 use crate::checksums::ChecksumBuilder;
@@ -24,11 +25,6 @@ pub struct TempFileReader {
 }
 
 impl TempFileReader {
-    fn checksums(&self) -> MutexGuard<'_, ChecksumBuilder> {
-        // A poisoned lock stays usable: wrong checksums only fail reads.
-        self.checksums.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Fills `buffer` with the bytes from `offset` on. Blocks.
     ///
     /// # Errors
@@ -38,7 +34,7 @@ impl TempFileReader {
         while !buffer.is_empty() {
             let skipped = (offset % READ_BLOCK_BYTES as u64) as usize;
             let start = offset - skipped as u64;
-            let (length, matches) = self.checksums().verifier(start);
+            let (length, matches) = self.checksums.lock().verifier(start);
             if length <= skipped {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -128,7 +124,7 @@ impl TempFile {
         }
         self.floor.admit(&self.file.inner, bytes.len() as u64)?;
         self.file.inner.write_all_at(bytes, self.len())?;
-        self.file.checksums().update(bytes);
+        self.file.checksums.lock().update(bytes);
         self.checksum_builder.update(bytes);
         Ok(())
     }

@@ -4,12 +4,12 @@
 //! jobs. All such work can be repeated, and continues where it was.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures::stream;
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ impl Progress {
     /// Sends a line, unless the last one was sent just now.
     pub(super) fn report(&self, line: &impl Serialize) {
         let now = Instant::now();
-        let mut next = self.next_report.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next_report.lock();
         if now >= *next {
             *next = now + REPORT_EVERY;
             drop(self.lines.try_send(json_line(line)));

@@ -3,9 +3,10 @@
 //! A directory has no clock of its own. The `Date` of the last response of an upstream is used in its place. The other clock never
 //! sets the time, because any maintainer can add an upstream: it can only delay a deletion.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_proto::clock::{Clock, ClockReading};
 use roadstead_proto::time::{Timestamp, WrongClock};
 
@@ -41,7 +42,7 @@ impl ReferenceClock {
     /// Records the time that a server has just sent. A confirmation by one upstream is kept if another one disagrees, because then that
     /// upstream's clock is wrong. After a jump of the own clock, the kept reading disagrees too.
     pub fn record(&self, source: TimeSource, server: String, shown: Timestamp) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let at = self.own.monotonic();
         let agrees = |shown: Timestamp| shown.distance(self.now()) <= TOLERANCE;
         let is_kept = last.as_ref().is_some_and(|(known, other, reading)| {
@@ -54,7 +55,7 @@ impl ReferenceClock {
 
     /// The current time, or how far it differs from the other clock. `None` until a server has told its time.
     pub fn compare(&self) -> Option<Result<Timestamp, WrongClock>> {
-        let (_, server, reading) = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let (_, server, reading) = self.last.lock().clone()?;
         let now = self.now();
         let shown = reading.continued(self.own.monotonic());
         let agrees = shown.distance(now) <= TOLERANCE;

@@ -7,10 +7,11 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::future::Future;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::trace;
 
@@ -51,11 +52,6 @@ impl<K, V> Default for SingleFlight<K, V> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is ignored: critical sections only insert or remove, so a panic leaves the map consistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Removes the key from the map on drop, even if the work panics.
 struct FlightGuard<K: Eq + Hash, V> {
     key: FlightKey<K>,
@@ -64,7 +60,7 @@ struct FlightGuard<K: Eq + Hash, V> {
 
 impl<K: Eq + Hash, V> Drop for FlightGuard<K, V> {
     fn drop(&mut self) {
-        lock(&self.running).remove(&self.key);
+        self.running.lock().remove(&self.key);
     }
 }
 
@@ -97,7 +93,7 @@ where
     where
         F: Future<Output = V> + Send + 'static,
     {
-        let (result, role) = match lock(&self.running).entry((key, loop_detection::passed_clusters())) {
+        let (result, role) = match self.running.lock().entry((key, loop_detection::passed_clusters())) {
             Entry::Occupied(flight) => {
                 let (result, requesters) = flight.get();
                 requesters.add(&requester);

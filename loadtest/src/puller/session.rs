@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use parking_lot::Mutex;
 use reqwest::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use rustls::pki_types::CertificateDer;
@@ -168,7 +169,7 @@ impl Session {
         name: &ImageName,
         request: impl Fn(&Client, &ImageName) -> RequestBuilder,
     ) -> Result<Response, PullError> {
-        let authorizations = || self.authorizations.lock().unwrap_or_else(PoisonError::into_inner);
+        let authorizations = || self.authorizations.lock();
         let known = authorizations().get(name.repository()).cloned().flatten();
         let mut response = self.exchange(kind, request(&self.client, name), known).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
@@ -234,7 +235,7 @@ impl Session {
         self.options.tally.lock().bytes += bytes as u64;
         let Some(bandwidth) = self.options.bandwidth else { return };
         let until = {
-            let mut free_at = self.link_free_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut free_at = self.link_free_at.lock();
             // A link cannot make up for the time in which the server sent nothing.
             let idle = free_at.elapsed().saturating_sub(TIMER_TOLERANCE);
             *free_at += idle + Duration::from_secs_f64(bytes as f64 / bandwidth.max(1) as f64);

@@ -1,10 +1,11 @@
 //! Counts pulls, their times and their bytes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// Reasons may contain offsets and digests, so their number needs a limit.
@@ -55,7 +56,7 @@ pub struct SharedTally(Arc<Mutex<Tally>>);
 impl SharedTally {
     pub fn lock(&self) -> MutexGuard<'_, Tally> {
         // The counters are valid even if a runner panicked while it held the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,10 @@
 //! Rate limits whose remaining budget decreases with each request.
 
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use http::header::{HeaderName, RETRY_AFTER};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::answer::Answer;
@@ -195,7 +195,7 @@ impl ActiveRateLimits {
 
     /// Replaces all limits. Only the `spent` part of each new limit counts as used.
     pub(super) fn set(&self, limits: Vec<RateLimit>) {
-        *self.lock() = limits.into_iter().map(Budget::new).collect();
+        *self.budgets.lock() = limits.into_iter().map(Budget::new).collect();
     }
 
     pub(super) fn list(&self, now: Instant) -> Vec<RateState> {
@@ -204,12 +204,12 @@ impl ActiveRateLimits {
             signed_in_remaining: budget.remaining(Caller::SignedIn, now),
             limit: budget.limit.clone(),
         };
-        self.lock().iter_mut().map(state).collect()
+        self.budgets.lock().iter_mut().map(state).collect()
     }
 
     /// Counts a request of any kind. Returns the 429 if the limit is exceeded.
     pub(super) fn request(&self, now: Instant) -> Option<Answer> {
-        let mut budgets = self.lock();
+        let mut budgets = self.budgets.lock();
         let mut counting = budgets.iter_mut().filter(|budget| budget.limit.counts == Counted::Requests);
         counting
             .find_map(|budget| (!budget.spend(Caller::Anonymous, now)).then(|| budget.refusal(Caller::Anonymous, now)))
@@ -218,17 +218,13 @@ impl ActiveRateLimits {
     /// Counts a `GET` of a manifest, and adds the remaining budget to the answer to a `HEAD`.
     pub(super) fn manifest(&self, answer: Answer, head: bool, caller: Caller, now: Instant) -> Answer {
         let mut answer = answer;
-        for budget in self.lock().iter_mut().filter(|budget| budget.limit.counts == Counted::Pulls) {
+        for budget in self.budgets.lock().iter_mut().filter(|budget| budget.limit.counts == Counted::Pulls) {
             if !head && !budget.spend(caller, now) {
                 return budget.refusal(caller, now);
             }
             answer = budget.add_headers(answer, caller, now);
         }
         answer
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Budget>> {
-        self.budgets.lock().expect("the lock is not poisoned")
     }
 }
 

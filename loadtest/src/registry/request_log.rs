@@ -2,8 +2,9 @@
 //! without limit.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 
 use super::{Effect, Kind};
@@ -74,7 +75,7 @@ impl RequestLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Vec<LoggedRequest>>> {
-        self.requests.lock().expect("the lock is not poisoned")
+        self.requests.lock()
     }
 }
 

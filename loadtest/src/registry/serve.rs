@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use http::header::{
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Response, StatusCode, Version};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -133,7 +134,7 @@ impl Server {
     }
 
     fn receive(&self, origin: Origin, head: &Parts, form: Option<&str>, effects: &[Effect]) -> Received {
-        let auth = Arc::clone(&self.auth.read().expect("the lock is not poisoned"));
+        let auth = Arc::clone(&self.auth.read());
         let realm = if let Auth::Token(token) = &*auth { token.realm.as_str() } else { "/token" };
         let route = Route::parse(origin, &head.method, head.uri.path(), realm);
         let token_params = token::TokenParams::parse(form.or(head.uri.query()).unwrap_or_default());
@@ -194,9 +195,7 @@ impl Server {
     /// Whether a repository with this name exists or is redirected from it.
     fn exists(&self, name: &str) -> bool {
         match project::locate(self.project.as_deref(), name) {
-            Located::Found(name) => {
-                self.repositories.read().expect("the lock is not poisoned").repository(name).is_some()
-            }
+            Located::Found(name) => self.repositories.read().repository(name).is_some(),
             Located::Redirected(_) => true,
             Located::Missing => false,
         }
@@ -205,7 +204,7 @@ impl Server {
     fn answer_authorized(&self, route: &Route, head: &Parts, plan: &Plan, caller: Caller) -> Answer {
         let headers = &head.headers;
         let query = head.uri.query().unwrap_or_default();
-        let repositories = self.repositories.read().expect("the lock is not poisoned");
+        let repositories = self.repositories.read();
         let unknown = || Answer::error(StatusCode::NOT_FOUND, "NAME_UNKNOWN", "repository name not known to registry");
         let in_repository =
             |name: &str, answer: &dyn Fn(&Repository) -> Answer| match project::locate(self.project.as_deref(), name) {
@@ -229,7 +228,7 @@ impl Server {
             Route::Blob { digest, head: true, .. } if plan.cold_head && !self.was_fetched(digest) => blob::unknown(),
             Route::Blob { repository, digest, head } => in_repository(repository, &|found| {
                 if plan.cold_head && !head && found.blob(digest).is_some() {
-                    self.fetched.lock().expect("the lock is not poisoned").insert(digest.clone());
+                    self.fetched.lock().insert(digest.clone());
                 }
                 match self.redirect(*head) {
                     Some(redirect) => blob::redirect(found, digest, headers, redirect, &self.cdn_origin()),
@@ -252,12 +251,12 @@ impl Server {
     }
 
     fn redirect(&self, head: bool) -> Option<Redirect> {
-        let redirect = *self.redirect.read().expect("the lock is not poisoned");
+        let redirect = *self.redirect.read();
         redirect.filter(|redirect| redirect.heads || !head)
     }
 
     fn was_fetched(&self, digest: &str) -> bool {
-        self.fetched.lock().expect("the lock is not poisoned").contains(digest)
+        self.fetched.lock().contains(digest)
     }
 
     fn cdn_origin(&self) -> CdnOrigin {

@@ -1,12 +1,13 @@
 //! Whether this member leads, who leads otherwise, and whether its state is current.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{Instant as _, RaftMetrics};
+use parking_lot::Mutex;
 use roadstead_proto::limits;
 use tokio::time::{Instant, timeout};
 
@@ -81,7 +82,7 @@ impl Leadership {
 
     /// Records that this member received a message from a leader.
     pub(crate) fn record_contact(&self) {
-        *self.leader_contact_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.leader_contact_at.lock() = Some(Instant::now());
     }
 
     /// Whether this member receives new commits. A partitioned member, or one with a full disk, still serves reads, but
@@ -97,7 +98,7 @@ impl Leadership {
         match self.leading() {
             Ok(metrics) => metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < recent),
             Err(_) => {
-                let contact_at = *self.leader_contact_at.lock().unwrap_or_else(PoisonError::into_inner);
+                let contact_at = *self.leader_contact_at.lock();
                 contact_at.is_some_and(|at| at.elapsed() < recent)
             }
         }
@@ -143,7 +144,7 @@ impl Leadership {
 
     /// Whether this member leads, or has recently received a message from a leader.
     pub(crate) fn has_leader(&self) -> bool {
-        let contact_at = *self.leader_contact_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let contact_at = *self.leader_contact_at.lock();
         self.leading().is_ok() || contact_at.is_some_and(|at| at.elapsed() < self.timing.greet_interval)
     }
 }

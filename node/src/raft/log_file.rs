@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 
 use super::codec::StoredValue;
@@ -142,7 +143,7 @@ impl LogFile {
 
     pub(super) fn tail(&self) -> MutexGuard<'_, PendingLog> {
         // Sections under this lock only move values, so a panic cannot leave them inconsistent.
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tail.lock()
     }
 
     /// Reads the existing entries of `[from, to)`: at most `bytes` bytes, but at least one entry.

@@ -11,7 +11,7 @@ use std::future::Future;
 use std::io::{self, Read};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +26,7 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
 use prost::Message as _;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
@@ -97,7 +98,7 @@ impl Peers {
     }
 
     fn log_reachability(&self, target: u64, address: &str, error: Option<&str>) {
-        let mut unreachable = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreachable = self.unreachable.lock();
         match error {
             Some(error) if unreachable.insert(target) => {
                 tracing::warn!(node = target, address, error, "node is unreachable");

@@ -1,9 +1,9 @@
 //! Which members answer too late for raft, so that the reason for a group without writes can be reported.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Consecutive late answers after which a member counts as slow. A single one may have waited for its connection.
@@ -23,13 +23,9 @@ struct LateAnswers {
 }
 
 impl SlowMembers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, LateAnswers>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records an answer that counts within `limit`. Only changes are logged.
     pub(super) fn record(&self, node: u64, round_trip: Duration, limit: Duration) {
-        let mut late = self.lock();
+        let mut late = self.0.lock();
         let before = late.remove(&node).map_or(0, |late| late.count);
         if round_trip <= limit {
             if before >= LATE_ANSWERS {
@@ -51,7 +47,7 @@ impl SlowMembers {
 
     /// Those of `nodes` that are slow now, with their last round trip.
     pub(crate) fn among(&self, nodes: impl Iterator<Item = u64>) -> Vec<(u64, Duration)> {
-        let late = self.lock();
+        let late = self.0.lock();
         let is_slow = |late: &&LateAnswers| late.count >= LATE_ANSWERS && late.at.elapsed() < REPORTED_FOR;
         nodes.filter_map(|node| Some((node, late.get(&node).filter(is_slow)?.round_trip))).collect()
     }

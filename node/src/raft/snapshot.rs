@@ -8,8 +8,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use prost::Message;
 use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 use roadstead_rpc::pb::raft::v1 as pb;
@@ -41,23 +41,19 @@ impl Snapshots {
         Ok(Self { directory: directory.to_owned(), current: Mutex::new(current), part_count: AtomicU64::new(0) })
     }
 
-    fn current_meta(&self) -> MutexGuard<'_, Option<SnapshotMeta>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Index of the last entry that the current snapshot covers.
     pub(crate) fn last_index(&self) -> Option<u64> {
-        self.current_meta().as_ref().and_then(|meta| meta.last_log_id).map(|id| id.index)
+        self.current.lock().as_ref().and_then(|meta| meta.last_log_id).map(|id| id.index)
     }
 
     /// Size of the current snapshot in bytes.
     pub(crate) fn current_bytes(&self) -> u64 {
-        let _current = self.current_meta();
+        let _current = self.current.lock();
         std::fs::metadata(self.directory.join(SNAPSHOT_FILE)).map_or(0, |file| file.len())
     }
 
     pub(crate) fn current(&self) -> io::Result<Option<Snapshot>> {
-        let meta = self.current_meta();
+        let meta = self.current.lock();
         let Some(meta) = meta.clone() else { return Ok(None) };
         let path = self.directory.join(SNAPSHOT_FILE);
         Ok(Some(Snapshot { meta, snapshot: SnapshotFile { file: File::open(&path)?, path, is_part: false } }))
@@ -111,7 +107,7 @@ impl Snapshots {
 
     /// Makes a complete file the current snapshot, unless the current one covers at least as much.
     pub(crate) fn offer(&self, mut file: SnapshotFile, meta: SnapshotMeta) -> io::Result<()> {
-        let mut current = self.current_meta();
+        let mut current = self.current.lock();
         if current.as_ref().is_some_and(|current| current.last_log_id >= meta.last_log_id) {
             return Ok(());
         }

@@ -10,11 +10,12 @@
 //! members verify its address.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers};
+use parking_lot::Mutex;
 use roadstead_rpc::ProcessRole;
 use roadstead_rpc::pb::raft::v1 as pb;
 use tokio::time::timeout;
@@ -141,7 +142,7 @@ impl Greeter {
         tracing::info!(node, address, "recording a new address of a node");
         let change = ChangeMembers::SetNodes(BTreeMap::from([(node, BasicNode::new(address))]));
         self.membership.change(change).await?;
-        self.rejected_addresses.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        self.rejected_addresses.lock().remove(&node);
         Ok(())
     }
 
@@ -149,7 +150,7 @@ impl Greeter {
     /// is logged.
     fn log_rejection(&self, node: u64, reason: &dyn std::fmt::Display) {
         let reason = reason.to_string();
-        let mut rejected = self.rejected_addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rejected = self.rejected_addresses.lock();
         if rejected.get(&node) != Some(&reason) {
             tracing::warn!(node, reason, "the address that a node announced was rejected");
             rejected.insert(node, reason);

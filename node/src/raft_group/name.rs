@@ -3,9 +3,10 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 
+use parking_lot::Mutex;
 use roadstead_rpc::pb::raft::v1 as pb;
 
 use crate::store::lock_and_format::{self, Marker};
@@ -80,7 +81,7 @@ impl GroupName {
 
     /// Adopts a group name and persists it. Blocks.
     pub(crate) fn adopt(&self, name: &str, joined_after: u64) -> Result<(), AdoptError> {
-        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock();
         match self.get() {
             _ if name.is_empty() => Err(AdoptError::EmptyName),
             Some(current) if current != name => Err(AdoptError::OtherCluster {

@@ -18,10 +18,11 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use redb::{BackendError, Builder, Database, DatabaseError, StorageBackend};
 use tokio::sync::watch;
 
@@ -56,7 +57,7 @@ pub(crate) struct WaitPermit(Arc<Disk>);
 
 impl Drop for WaitPermit {
     fn drop(&mut self) {
-        *self.0.may_wait() = false;
+        *self.0.may_wait.lock() = false;
         self.0.waits_ended.notify_all();
     }
 }
@@ -90,7 +91,7 @@ impl Disk {
 
     /// Lets syncs wait for space. Without the permit they fail if the disk is full.
     pub(crate) fn allow_waits(self: &Arc<Self>) -> WaitPermit {
-        *self.may_wait() = true;
+        *self.may_wait.lock() = true;
         WaitPermit(Arc::clone(self))
     }
 
@@ -103,10 +104,6 @@ impl Disk {
     pub(crate) async fn wait_until_full(&self) {
         // This cannot fail: `self` owns the sender.
         drop(self.full_files.subscribe().wait_for(|files| *files > 0).await);
-    }
-
-    fn may_wait(&self) -> MutexGuard<'_, bool> {
-        self.may_wait.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Repeats `write` until there is space for it. Returns the error of a full disk only if waits are not allowed.
@@ -135,15 +132,15 @@ impl Disk {
 
     /// Waits before the next attempt. Returns whether there may be one.
     fn pause(&self) -> bool {
-        let may_wait = self.may_wait();
-        let waited = self.waits_ended.wait_timeout_while(may_wait, RETRY_PAUSE, |may_wait| *may_wait);
-        *waited.unwrap_or_else(PoisonError::into_inner).0
+        let mut may_wait = self.may_wait.lock();
+        self.waits_ended.wait_while_for(&mut may_wait, |may_wait| *may_wait, RETRY_PAUSE);
+        *may_wait
     }
 
     fn record_full(&self, path: &Path, error: &io::Error) {
         self.full_files.send_modify(|files| *files += 1);
         // Without a permit the caller reports the error.
-        if *self.may_wait() && *self.full_files.borrow() == 1 {
+        if *self.may_wait.lock() && *self.full_files.borrow() == 1 {
             tracing::error!(
                 file = %path.display(), %error,
                 "the disk is full: this node takes no changes of the metadata until there is free space"
@@ -231,10 +228,6 @@ struct DatabaseFile {
 }
 
 impl DatabaseFile {
-    fn delayed(&self) -> MutexGuard<'_, Delayed> {
-        self.delayed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Makes a change by `write`, or delays it.
     fn change(
         &self,
@@ -247,7 +240,7 @@ impl DatabaseFile {
                 result => return result,
             }
         }
-        let mut delayed = self.delayed();
+        let mut delayed = self.delayed.lock();
         if delayed.bytes >= DELAYED_BYTES_MAX {
             self.disk.retry_while_full(&self.path, || delayed.write_to(&*self.file))?;
         }
@@ -257,7 +250,7 @@ impl DatabaseFile {
     }
 
     fn write_delayed(&self) -> io::Result<()> {
-        let mut delayed = self.delayed();
+        let mut delayed = self.delayed.lock();
         delayed.write_to(&*self.file)?;
         self.has_delayed.store(false, Ordering::Release);
         Ok(())
@@ -272,7 +265,7 @@ impl fmt::Debug for DatabaseFile {
 
 impl StorageBackend for DatabaseFile {
     fn len(&self) -> io::Result<u64> {
-        let delayed = self.delayed();
+        let delayed = self.delayed.lock();
         let length = delayed.changes.iter().rev().find_map(|change| match change {
             Change::Length(length) => Some(*length),
             Change::Write(..) => None,
@@ -284,7 +277,7 @@ impl StorageBackend for DatabaseFile {
         if !self.has_delayed.load(Ordering::Acquire) {
             return self.file.read(offset, out);
         }
-        let delayed = self.delayed();
+        let delayed = self.delayed.lock();
         // The file on disk may end earlier than redb expects.
         let on_disk = usize::try_from(self.file.len()?.saturating_sub(offset)).unwrap_or(usize::MAX).min(out.len());
         self.file.read(offset, &mut out[..on_disk])?;

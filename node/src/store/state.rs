@@ -10,9 +10,10 @@
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use redb::{Durability, ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 use roadstead_rpc::pb::raft::v1 as pb;
@@ -76,18 +77,14 @@ impl StateFile {
     }
 
     fn database(&self) -> io::Result<Arc<OpenDatabase>> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         current.as_ref().map(|current| Arc::clone(&current.database)).ok_or_else(|| failed("the state file is closed"))
     }
 
     /// Closes the file once the last reader has finished. Later calls fail.
     pub(crate) fn close(&self) -> Option<Closed> {
-        let current = self.current.write().unwrap_or_else(PoisonError::into_inner).take();
+        let current = self.current.write().take();
         current.map(|current| current.closed)
-    }
-
-    fn maintenance(&self) -> MutexGuard<'_, ()> {
-        self.maintenance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A view of the current rows. Later writes are not visible in it.
@@ -118,7 +115,7 @@ impl StateFile {
 
     /// Makes everything applied so far durable. Blocks apply meanwhile, but not reads.
     pub(crate) fn checkpoint(&self) -> io::Result<()> {
-        let _maintenance = self.maintenance();
+        let _maintenance = self.maintenance.lock();
         if self.unsynced() == 0 {
             return Ok(());
         }
@@ -167,9 +164,9 @@ impl StateFile {
         put_applied_state(&write, &applied_state)?;
         write.commit().map_err(failed)?;
 
-        let _maintenance = self.maintenance();
+        let _maintenance = self.maintenance.lock();
         replace(&part, &self.path)?;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Some(new);
+        *self.current.write() = Some(new);
         self.applied.store(applied_state.count(), Ordering::Release);
         self.durable.store(applied_state.count(), Ordering::Release);
         Ok(())

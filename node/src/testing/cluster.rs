@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -14,6 +14,7 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
 use roadstead_proto::clock::{Clock, SystemClock};
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::query::Consistency;
@@ -123,7 +124,7 @@ impl Cluster {
         let node = Arc::new(node);
         let group = node.meta().group.clone();
         let snapshots = Arc::clone(&node.snapshots);
-        self.wire.state().peers.insert(id, Peer { node: Arc::downgrade(&node), group, snapshots });
+        self.wire.0.lock().peers.insert(id, Peer { node: Arc::downgrade(&node), group, snapshots });
         self.members.insert(id, Member { node, power, disk });
     }
 
@@ -189,12 +190,12 @@ impl Cluster {
 
     /// Cuts the connections between a member and all others, in both directions.
     pub fn isolate(&self, id: u64) {
-        self.wire.state().isolated.insert(id);
+        self.wire.0.lock().isolated.insert(id);
     }
 
     /// Restores all connections.
     pub fn heal(&self) {
-        self.wire.state().isolated.clear();
+        self.wire.0.lock().isolated.clear();
     }
 
     /// Fills the disk of a member, or frees space on it.
@@ -204,13 +205,13 @@ impl Cluster {
 
     /// Shuts a member down.
     pub async fn stop(&mut self, id: u64) {
-        self.wire.state().peers.remove(&id);
+        self.wire.0.lock().peers.remove(&id);
         self.members.remove(&id).expect("a running member").node.shutdown().await.expect("an orderly stop");
     }
 
     /// Cuts the power of a member.
     pub async fn crash(&mut self, id: u64) {
-        self.wire.state().peers.remove(&id);
+        self.wire.0.lock().peers.remove(&id);
         let member = self.members.remove(&id).expect("a running member");
         member.power.cut();
         member.node.crash().await;
@@ -239,12 +240,6 @@ struct Peer {
     snapshots: Arc<Snapshots>,
 }
 
-impl Wire {
-    fn state(&self) -> MutexGuard<'_, Members> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 struct Network {
     from: u64,
     wire: Arc<Wire>,
@@ -266,7 +261,7 @@ struct Link {
 
 impl Link {
     fn peer(&self) -> Result<Peer, Unreachable<Types>> {
-        let state = self.wire.state();
+        let state = self.wire.0.lock();
         if state.isolated.contains(&self.from) || state.isolated.contains(&self.to) {
             return Err(Unreachable::from_string("the connection is cut"));
         }

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Mutex;
 
 use async_trait::async_trait;
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use parking_lot::Mutex;
 use roadstead_rpc::{Connect, Connection};
 use tokio::io::DuplexStream;
 
@@ -23,7 +23,7 @@ impl Pipes {
     /// Listens at `host:port`, in place of an earlier listener.
     pub fn listen(&self, address: &str) -> Incoming {
         let (sender, receiver) = unbounded();
-        self.0.lock().expect("the lock is not poisoned").insert(address.to_owned(), sender);
+        self.0.lock().insert(address.to_owned(), sender);
         receiver
     }
 }
@@ -32,7 +32,7 @@ impl Pipes {
 impl Connect for Pipes {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
         let (near, far) = tokio::io::duplex(64 * 1024);
-        let listeners = self.0.lock().expect("the lock is not poisoned");
+        let listeners = self.0.lock();
         let listener = listeners.get(&address.replace("localhost", "127.0.0.1"));
         listener.and_then(|listener| listener.unbounded_send(Ok(far)).ok()).ok_or(io::ErrorKind::ConnectionRefused)?;
         Ok(Box::new(near))

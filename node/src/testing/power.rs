@@ -8,8 +8,9 @@
 use std::fs::File;
 use std::io;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
@@ -43,10 +44,6 @@ enum Change {
     Write(u64, Vec<u8>),
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Power {
     /// Switches the power on. `seed` selects which unsynced writes survive a cut; with seed 0 none do.
     pub fn on(seed: u64) -> Self {
@@ -54,22 +51,22 @@ impl Power {
     }
 
     pub fn cut(&self) {
-        lock(&self.0).cut();
+        self.0.lock().cut();
     }
 
     /// Cuts the power after `operations` more writes and syncs.
     pub fn cut_after(&self, operations: u64) {
-        lock(&self.0).operations_left = Some(operations);
+        self.0.lock().operations_left = Some(operations);
     }
 
     /// Number of syncs of all files so far.
     pub fn syncs(&self) -> u64 {
-        lock(&self.0).syncs
+        self.0.lock().syncs
     }
 
     /// Whether the power is on.
     pub fn is_on(&self) -> bool {
-        lock(&self.0).is_on
+        self.0.lock().is_on
     }
 }
 
@@ -77,7 +74,7 @@ impl Supply {
     fn cut(&mut self) {
         self.is_on = false;
         for image in std::mem::take(&mut self.files) {
-            let mut image = lock(&image);
+            let mut image = image.lock();
             for change in std::mem::take(&mut image.unsynced) {
                 // Xorshift: any distribution over the writes is good enough.
                 self.seed ^= self.seed << 13;
@@ -116,7 +113,7 @@ impl FileAccess for Power {
         let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         file.read(0, &mut content)?;
         let image = Arc::new(Mutex::new(Image { file: Arc::clone(&file), content, unsynced: Vec::new() }));
-        lock(&self.0).files.push(Arc::clone(&image));
+        self.0.lock().files.push(Arc::clone(&image));
         Ok(Box::new(Volatile { power: self.clone(), file, image }))
     }
 }
@@ -131,8 +128,8 @@ struct Volatile {
 
 impl Volatile {
     fn change(&self, change: Change) -> io::Result<()> {
-        lock(&self.power.0).count_operation()?;
-        let mut image = lock(&self.image);
+        self.power.0.lock().count_operation()?;
+        let mut image = self.image.lock();
         match &change {
             Change::Length(length) => image.content.resize(position(*length)?, 0),
             Change::Write(offset, bytes) => {
@@ -152,11 +149,11 @@ fn position(offset: u64) -> io::Result<usize> {
 
 impl StorageBackend for Volatile {
     fn len(&self) -> io::Result<u64> {
-        u64::try_from(lock(&self.image).content.len()).map_err(io::Error::other)
+        u64::try_from(self.image.lock().content.len()).map_err(io::Error::other)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let image = lock(&self.image);
+        let image = self.image.lock();
         let start = position(offset)?;
         out.copy_from_slice(image.content.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
@@ -171,11 +168,11 @@ impl StorageBackend for Volatile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut supply = lock(&self.power.0);
+        let mut supply = self.power.0.lock();
         supply.count_operation()?;
         supply.syncs += 1;
         drop(supply);
-        let mut image = lock(&self.image);
+        let mut image = self.image.lock();
         for change in std::mem::take(&mut image.unsynced) {
             image.to_disk(&change)?;
         }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use roadstead_node::testing::cluster::{TEST_TIMEOUT, next_poll, timing};
 use roadstead_node::testing::pipes::Pipes;
 use roadstead_node::testing::power::Power;
@@ -110,7 +111,7 @@ impl Net {
     pub(crate) async fn start_as(&mut self, id: u64, formation: Formation) {
         let address = self.addresses.entry(id).or_insert_with(unused_address).clone();
         let incoming = self.pipes.listen(&address);
-        self.links.state().by_address.insert(address.clone(), id);
+        self.links.0.lock().by_address.insert(address.clone(), id);
         let power = Power::on(id);
         let config = Config {
             data_dir: self.directory(id),
@@ -274,29 +275,29 @@ impl Net {
 
     /// Cuts a member off from all others, in both directions.
     pub(crate) fn isolate(&self, id: u64) {
-        self.links.state().isolated.insert(id);
+        self.links.0.lock().isolated.insert(id);
         self.links.close_connections(id);
     }
 
     /// Blocks the connections that `from` opens to `to`.
     pub(crate) fn cut(&self, from: u64, to: u64) {
-        self.links.state().cut.insert((from, to), 0);
+        self.links.0.lock().cut.insert((from, to), 0);
     }
 
     /// Number of connection attempts from `from` to `to` since they were cut.
     pub(crate) fn attempts(&self, from: u64, to: u64) -> u32 {
-        self.links.state().cut.get(&(from, to)).copied().unwrap_or(0)
+        self.links.0.lock().cut.get(&(from, to)).copied().unwrap_or(0)
     }
 
     /// Delays all responses of `id`.
     pub(crate) fn delay(&self, id: u64, delay: Duration) {
-        self.links.state().delays.insert(id, delay);
+        self.links.0.lock().delays.insert(id, delay);
         self.links.close_connections(id);
     }
 
     /// Removes all cuts and delays.
     pub(crate) fn heal(&self) {
-        let mut state = self.links.state();
+        let mut state = self.links.0.lock();
         state.isolated.clear();
         state.cut.clear();
     }
@@ -326,12 +327,8 @@ struct LinksState {
 }
 
 impl Links {
-    fn state(&self) -> MutexGuard<'_, LinksState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn close_connections(&self, id: u64) {
-        self.state().open.retain(|(from, to, token)| {
+        self.0.lock().open.retain(|(from, to, token)| {
             let is_affected = *from == id || *to == id;
             if is_affected {
                 token.cancel();
@@ -352,7 +349,7 @@ impl Connect for Link {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
         let token = CancellationToken::new();
         let delay = {
-            let mut state = self.links.state();
+            let mut state = self.links.0.lock();
             let to = state.by_address.get(address).copied().unwrap_or(0);
             if let Some(attempts) = state.cut.get_mut(&(self.from, to)) {
                 *attempts += 1;

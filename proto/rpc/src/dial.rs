@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use roadstead_proto::limits;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -130,7 +131,7 @@ impl Dialer {
     /// # Errors
     /// If the address is invalid.
     pub fn channel(&self, address: &str, role: ProcessRole) -> Result<Channel, DialError> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         channels.renew();
         if let Some(channel) = channels.open.get(&(address.to_owned(), role)) {
             return Ok(channel.clone());

@@ -1,8 +1,8 @@
 //! Applied changes as ordered, resumable streams. A watcher that is too slow is disconnected, so that it never blocks others.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tokio::sync::{broadcast, mpsc};
 
 use super::error::MetaError;
@@ -51,14 +51,9 @@ impl ChangeFeed {
         Self { window: Mutex::new(window), sender, capacity }
     }
 
-    fn window(&self) -> std::sync::MutexGuard<'_, Window> {
-        // A poisoned lock is safe to use: a panic cannot leave a half-written window, because every section only pushes and pops.
-        self.window.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
     /// Publishes a change. Revisions must not decrease between calls.
     pub fn publish(&self, change: Change) {
-        let mut window = self.window();
+        let mut window = self.window.lock();
         window.changes.push_back(change.clone());
         if window.changes.len() > self.capacity
             && let Some(oldest) = window.changes.pop_front()
@@ -71,20 +66,20 @@ impl ChangeFeed {
 
     /// Records that every change up to `revision` has been published. Watchers are informed by the next [`ChangeFeed::send_heartbeat`].
     pub fn reached(&self, revision: Revision) {
-        let mut window = self.window();
+        let mut window = self.window.lock();
         window.reached = window.reached.max(revision);
     }
 
     /// Sends the progress to all watchers, through the same channel as the changes, so that it cannot overtake one.
     pub fn send_heartbeat(&self) {
-        let window = self.window();
+        let window = self.window.lock();
         let _ = self.sender.send(Ok(WatchEvent::Progress(window.reached)));
     }
 
     /// Drops all changes up to `revision`, as after the installation of a snapshot. Every running watch delivers what was
     /// published before, and then ends with [`MetaError::Compacted`].
     pub fn compact(&self, revision: Revision) {
-        let mut window = self.window();
+        let mut window = self.window.lock();
         window.changes.clear();
         window.compacted = revision;
         window.reached = window.reached.max(revision);
@@ -96,7 +91,7 @@ impl ChangeFeed {
     /// # Errors
     /// [`MetaError::Compacted`] if some of the changes were dropped.
     pub fn watch(&self, after: Revision) -> Result<Watch, MetaError> {
-        let window = self.window();
+        let window = self.window.lock();
         if after < window.compacted {
             return Err(MetaError::Compacted);
         }

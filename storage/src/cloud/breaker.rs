@@ -4,10 +4,11 @@
 //! Pulls do not probe, because such a pull would wait. A process that starts without its bucket keeps the breaker open until the
 //! layout of the bucket is checked.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use object_store::{ObjectStore, ObjectStoreExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
@@ -58,37 +59,32 @@ impl Breaker {
         Arc::new(Self { bucket, probed, state: Mutex::default() })
     }
 
-    fn state(&self) -> MutexGuard<'_, BreakerState> {
-        // A poisoned lock stays usable: every critical section only assigns.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Why no request may be sent now.
     pub(super) fn refusal(&self) -> Option<String> {
-        let state = self.state();
+        let state = self.state.lock();
         let cause = state.unchecked.as_ref().or(state.opened_by.as_ref())?;
         Some(format!("requests to the bucket are paused after an earlier fault: {cause}"))
     }
 
     /// Whether any request has failed in transit, by a timeout or with a server error.
     pub(crate) fn has_failed(&self) -> bool {
-        self.state().has_failed
+        self.state.lock().has_failed
     }
 
     /// Refuses all requests for this reason, until it is `None` again.
     pub(crate) fn set_unchecked(&self, cause: Option<String>) {
-        self.state().unchecked = cause;
+        self.state.lock().unchecked = cause;
     }
 
     pub(super) fn answered(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.answered_at = Some(Instant::now());
         state.failures = 0;
     }
 
     /// Notes a failed request. Failed writes open nothing, because a full bucket can still be read.
     pub(super) fn failed(self: &Arc<Self>, is_read: bool, cause: String) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.has_failed = true;
         state.failures = state.failures.saturating_add(is_read.into());
         if state.failures >= FAILURES_MAX {
@@ -98,7 +94,7 @@ impl Breaker {
 
     /// Notes a request without an answer. That is an outage unless another request was answered meanwhile.
     pub(super) fn timed_out(self: &Arc<Self>, sent_at: Instant, cause: String) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.has_failed = true;
         if state.answered_at.is_none_or(|at| at <= sent_at) {
             self.open(state, cause, Duration::ZERO);
@@ -107,7 +103,7 @@ impl Breaker {
 
     /// Notes a response whose body has stalled.
     pub(super) fn stalled(self: &Arc<Self>, cause: String) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.has_failed = true;
         if state.stalled_at.replace(Instant::now()).is_some_and(|at| at.elapsed() < STALLS_WITHIN) {
             self.open(state, cause, STALL_PAUSE);
@@ -149,7 +145,7 @@ async fn close_when_answered(breaker: Weak<Breaker>, pause: Duration) {
     }
     if let Some(breaker) = breaker.upgrade() {
         breaker.answered();
-        breaker.state().opened_by = None;
+        breaker.state.lock().opened_by = None;
         info!(bucket = breaker.bucket, "the bucket answers again");
     }
 }

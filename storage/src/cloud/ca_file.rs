@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use parking_lot::Mutex;
 use roadstead_https::Certificates;
 
 use super::http::builder;
@@ -37,7 +38,7 @@ impl CaFile {
 
     /// The content in use.
     pub fn pem(&self) -> Bytes {
-        self.pem.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.pem.lock().clone()
     }
 
     /// Reads the file again, and returns whether it has changed. Later requests then use new connections. After an error,
@@ -48,7 +49,7 @@ impl CaFile {
             return Ok(false);
         }
         Certificates::from_pem(&pem).map_err(|error| io::Error::other(format!("{}: {error}", self.path.display())))?;
-        *self.pem.lock().unwrap_or_else(PoisonError::into_inner) = pem;
+        *self.pem.lock() = pem;
         Ok(true)
     }
 }
@@ -83,7 +84,7 @@ struct ReloadingClient {
 impl ReloadingClient {
     fn client(&self) -> object_store::Result<HttpClient> {
         let pem = self.file.pem();
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         // Compared by address, because a file may have hundreds of certificates. `current` keeps its address from being reused.
         if current.0.as_ptr() != pem.as_ptr() {
             *current = (pem.clone(), trusting(Some(&pem), &self.options)?);

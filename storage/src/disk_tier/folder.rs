@@ -6,10 +6,11 @@ use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits::CHUNK_BYTES;
@@ -71,7 +72,7 @@ impl Folder {
 
     /// Never locked while the disk is used.
     pub(super) fn index(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock()
     }
 
     pub(super) fn usage(&self) -> (u64, u64) {

@@ -11,13 +11,14 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::FusedFuture as _;
 use opentelemetry::metrics::Meter;
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits::CHUNK_BYTES;
@@ -61,11 +62,6 @@ pub struct DiskTier {
     unwritten_memory: ReadBudget,
     reads: Arc<Semaphore>,
     paused_until: Mutex<Instant>,
-}
-
-/// A poisoned lock stays usable: every critical section makes one change.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl DiskTier {
@@ -133,7 +129,7 @@ impl DiskTier {
     }
 
     fn is_paused(&self) -> bool {
-        Instant::now() < *lock(&self.paused_until)
+        Instant::now() < *self.paused_until.lock()
     }
 
     /// Reads whole blocks of one chunk: from the disk, or by `from_bucket` if the disk lacks them, fails or is slower.
@@ -145,7 +141,7 @@ impl DiskTier {
         from_bucket: impl Future<Output = Result<Vec<Bytes>, StorageError>>,
     ) -> Result<Vec<Bytes>, StorageError> {
         let key = ChunkKey { object, index: range.start / CHUNK_BYTES };
-        if let Some(chunk) = lock(&self.unwritten).get(&key)
+        if let Some(chunk) = self.unwritten.lock().get(&key)
             && range.end <= key.index * CHUNK_BYTES + chunk.len() as u64
         {
             return Ok(range.step_by(BLOCK_BYTES as usize).map(|at| chunk.block(at % CHUNK_BYTES).0).collect());
@@ -164,7 +160,7 @@ impl DiskTier {
                 blocks = from_bucket => match blocks {
                     Ok(blocks) => {
                         self.folder.metrics.count(DiskEvent::Slow);
-                        *lock(&self.paused_until) = Instant::now() + PAUSE;
+                        *self.paused_until.lock() = Instant::now() + PAUSE;
                         Ok(blocks)
                     }
                     Err(error) if from_disk.is_terminated() => Err(error),
@@ -196,7 +192,7 @@ impl DiskTier {
 
     /// Keeps a verified chunk of an object of `size` bytes, if the disk keeps up and has room.
     pub(crate) fn keep_chunk(self: &Arc<Self>, key: ChunkKey, size: u64, chunk: &Arc<Chunk>) {
-        let mut unwritten = lock(&self.unwritten);
+        let mut unwritten = self.unwritten.lock();
         if unwritten.contains_key(&key) || self.folder.index().contains(&key) {
             return;
         }
@@ -205,7 +201,7 @@ impl DiskTier {
             let chunk = Arc::clone(chunk);
             self.queue(move |folder| {
                 let written = folder.write_chunk(key, size, &chunk);
-                lock(&tier.unwritten).remove(&key);
+                tier.unwritten.lock().remove(&key);
                 drop(memory);
                 written
             })
@@ -244,7 +240,7 @@ impl DiskTier {
 
     /// Removes the copy of an object, without waiting for the disk. Returns whether there was one.
     pub fn remove(&self, object: ObjectKey) -> bool {
-        let mut unwritten = lock(&self.unwritten);
+        let mut unwritten = self.unwritten.lock();
         let before = unwritten.len();
         unwritten.retain(|key, _| key.object != object);
         let had_copy = self.folder.index().forget_chunks(&object) || unwritten.len() < before;

@@ -4,8 +4,9 @@
 //! is read enters. After that, moka admits a chunk only if it is requested more often than the one that it would evict (TinyLFU). A
 //! chunk that is not admitted stays with its reader, as far as the budget for that allows.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use roadstead_proto::limits::CHUNK_BYTES;
 
 use super::loader::{LoadedObject, Loader};

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use roadstead_proto::limits::CHUNK_BYTES;
 use roadstead_proto::trace;
 use tokio::task::JoinHandle;
@@ -115,7 +116,7 @@ impl RangeReader {
         match &self.chunk {
             ChunkState::None => None,
             ChunkState::Memory(chunk) => chunk.upgrade(),
-            ChunkState::Borrowed(borrowed) => borrowed.lock().ok()?.as_ref().map(|(chunk, _)| Arc::clone(chunk)),
+            ChunkState::Borrowed(borrowed) => borrowed.lock().as_ref().map(|(chunk, _)| Arc::clone(chunk)),
             ChunkState::Held(chunk, _) => Some(Arc::clone(chunk)),
         }
     }
@@ -208,7 +209,7 @@ impl RangeReader {
         let expiring = Arc::downgrade(&borrowed);
         tokio::spawn(async move {
             tokio::time::sleep(READ_AHEAD_KEPT_FOR).await;
-            drop(expiring.upgrade().and_then(|chunk| chunk.lock().ok()?.take()));
+            drop(expiring.upgrade().and_then(|chunk| chunk.lock().take()));
         });
         self.chunk = ChunkState::Borrowed(borrowed);
         self.by_block = Some(self.index);
@@ -220,7 +221,7 @@ impl RangeReader {
             return Ok(None);
         }
         let waiting = self.ahead.next_item().await.transpose()?;
-        let taken = waiting.and_then(|waiting| waiting.upgrade()?.lock().ok()?.take());
+        let taken = waiting.and_then(|waiting| waiting.upgrade()?.lock().take());
         if let (Some(sample), Some(window)) = (self.ahead.pop(), &mut self.window) {
             window.adapt(sample);
         }

@@ -3,9 +3,10 @@
 //! A load in a full memory tier frees as many blocks as it allocates. With the system's allocator each would be
 //! returned to the kernel and allocated again as zeroed pages, which costs more than reading and verifying the block.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::checksums::BLOCK_BYTES;
 
@@ -40,7 +41,7 @@ impl Pool {
     }
 
     fn reuse(&self, len: usize) -> Vec<u8> {
-        let idle = if len as u64 == BLOCK_BYTES { self.idle().pop() } else { None };
+        let idle = if len as u64 == BLOCK_BYTES { self.idle.lock().pop() } else { None };
         idle.unwrap_or_else(|| Vec::with_capacity(len))
     }
 
@@ -50,10 +51,6 @@ impl Pool {
             return buffer.into();
         }
         Bytes::from_owner(Pooled { buffer, pool: Arc::clone(self) })
-    }
-
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Vec<u8>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -66,7 +63,7 @@ impl AsRef<[u8]> for Pooled {
 impl Drop for Pooled {
     fn drop(&mut self) {
         let buffer = std::mem::take(&mut self.buffer);
-        let mut idle = self.pool.idle();
+        let mut idle = self.pool.idle.lock();
         if idle.len() < IDLE_MAX {
             idle.push(buffer);
         }

@@ -13,7 +13,7 @@
 //! has no record if its gateway is killed in between; it takes no space.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{FutureExt as _, TryStreamExt as _};
@@ -22,6 +22,7 @@ use object_store::path::Path;
 use object_store::{
     Error, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload, PutResult, Result, UploadPart,
 };
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::time::Timestamp;
 
@@ -158,14 +159,14 @@ impl MultipartUpload for UploadById {
         self.next += 1;
         async move {
             let part = uploads.put_part(&path, &id, index, data).await?;
-            parts.lock().unwrap_or_else(PoisonError::into_inner).push((index, part));
+            parts.lock().push((index, part));
             Ok(())
         }
         .boxed()
     }
 
     async fn complete(&mut self) -> Result<PutResult> {
-        let mut parts = std::mem::take(&mut *self.parts.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut parts = std::mem::take(&mut *self.parts.lock());
         parts.sort_unstable_by_key(|(index, _)| *index);
         let parts = parts.into_iter().map(|(_, part)| part).collect();
         let completed = self.uploads.complete_multipart(&self.path, &self.id, parts).await?;

@@ -4,8 +4,9 @@
 //! key again at once. So the key stays locked until the clean-up is done.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use tokio::sync::Notify;
 
@@ -30,7 +31,7 @@ impl Writers {
             let mut released = std::pin::pin!(self.released.notified());
             // Subscribed before the check, so that a release in between is not missed.
             released.as_mut().enable();
-            if self.locked.lock().unwrap_or_else(PoisonError::into_inner).insert(key) {
+            if self.locked.lock().insert(key) {
                 return KeyGuard { writers: Arc::clone(self), key };
             }
             released.await;
@@ -40,7 +41,7 @@ impl Writers {
 
 impl Drop for KeyGuard {
     fn drop(&mut self) {
-        self.writers.locked.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
+        self.writers.locked.lock().remove(&self.key);
         self.writers.released.notify_waiters();
     }
 }

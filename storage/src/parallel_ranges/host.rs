@@ -1,10 +1,11 @@
 //! What all downloads from one host share: whether more connections help, and how many the host accepts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -76,13 +77,9 @@ impl HostState {
 }
 
 impl Host {
-    fn state(&self) -> MutexGuard<'_, HostState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Permits a connection that no client needs, unless the host has refused as many.
     pub fn speed_up(self: &Arc<Self>) -> Option<SpeedUp> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.room() > 0).then(|| {
             state.speed_ups += 1;
             SpeedUp { host: Arc::clone(self), withdrawal: state.withdrawal.clone() }
@@ -92,7 +89,7 @@ impl Host {
     /// Handles a request that the host has refused because it is busy: withdraws all speed-ups, and permits a third fewer for
     /// `remembered_for`. Returns whether they may be the cause, so that the request is worth repeating.
     pub fn give_way(&self, remembered_for: Duration) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if is_recent(state.gave_way_at) {
             return true;
         }
@@ -106,12 +103,12 @@ impl Host {
     }
 
     pub(super) fn is_giving_way(&self) -> bool {
-        is_recent(self.state().gave_way_at)
+        is_recent(self.state.lock().gave_way_at)
     }
 
     /// Counts the bytes and the connection of a response that is no speed-up.
     pub(super) fn counted<E: 'static>(self: &Arc<Self>, body: ByteStream<E>) -> ByteStream<E> {
-        self.state().plain += 1;
+        self.state.lock().plain += 1;
         let connection = PlainConnection(Arc::clone(self));
         body.inspect_ok(move |piece| connection.count(piece.len())).boxed()
     }
@@ -131,20 +128,20 @@ impl Host {
 
     /// How many connections are worth using, and how many of them can still be opened.
     pub(super) fn useful_and_free(&self) -> (usize, usize) {
-        let state = self.state();
+        let state = self.state.lock();
         (state.useful(), state.useful().saturating_sub(state.plain + state.speed_ups).min(state.room()))
     }
 
     /// Whether ranges help a connection with these speeds: it is limited like the one that was probed, and the host has delivered
     /// more than now. `None` if only a probe can show that.
     pub(super) fn gains(&self, now: Speeds) -> Option<bool> {
-        let best = unexpired(self.state().gain).filter(|best| now.own <= 2.0 * best.own)?;
+        let best = unexpired(self.state.lock().gain).filter(|best| now.own <= 2.0 * best.own)?;
         Some(now.host <= 0.8 * best.host)
     }
 
     /// Permits the connections of a probe, unless the last one was too recent.
     pub(super) fn begin_probe(self: &Arc<Self>, connections: usize) -> Option<Vec<SpeedUp>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.room() <= connections || state.probe.is_some_and(|(began, pause)| began.elapsed() < pause) {
             return None;
         }
@@ -155,7 +152,7 @@ impl Host {
     }
 
     pub(super) fn record_gain(&self, speeds: Speeds, remembered_for: Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.gain = Some((speeds, Instant::now() + remembered_for));
         state.probe = None;
     }
@@ -163,7 +160,7 @@ impl Host {
     /// Notes what all connections have delivered while a range was read.
     pub(super) fn record_speed_since(&self, mark: Mark) {
         let speed = self.speed_since(mark);
-        if let Some((best, until)) = self.state().gain.as_mut().filter(|(best, _)| speed > best.host) {
+        if let Some((best, until)) = self.state.lock().gain.as_mut().filter(|(best, _)| speed > best.host) {
             best.host = speed;
             *until = Instant::now() + REMEMBERED_FOR;
         }
@@ -187,7 +184,7 @@ impl PlainConnection {
 
 impl Drop for PlainConnection {
     fn drop(&mut self) {
-        self.0.state().plain -= 1;
+        self.0.state.lock().plain -= 1;
     }
 }
 
@@ -207,7 +204,7 @@ impl SpeedUp {
 
 impl Drop for SpeedUp {
     fn drop(&mut self) {
-        let mut state = self.host.state();
+        let mut state = self.host.state.lock();
         state.speed_ups -= 1;
         state.last_speed_up_at = Some(Instant::now());
         self.host.speed_up_ended.notify_waiters();

@@ -3,9 +3,10 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_proto::image::digest::{Digest, encode_hex};
 use sha2::{Digest as _, Sha256};
 
@@ -157,23 +158,19 @@ pub(crate) enum PullResult {
 pub(crate) struct History(Arc<Mutex<Vec<Event>>>);
 
 impl History {
-    fn events(&self) -> MutexGuard<'_, Vec<Event>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A recorder for the events of `host`.
     pub(crate) fn of(&self, host: impl Into<String>) -> Recorder {
         Recorder { history: self.clone(), host: host.into() }
     }
 
     pub(crate) fn all(&self) -> Vec<Event> {
-        self.events().clone()
+        self.0.lock().clone()
     }
 
     /// A hash of all events. Equal histories have equal hashes.
     pub(crate) fn hash(&self) -> String {
         let mut hash = Sha256::new();
-        self.events().iter().for_each(|event| hash.update(format!("{event}\n")));
+        self.0.lock().iter().for_each(|event| hash.update(format!("{event}\n")));
         encode_hex(&hash.finalize()[..8])
     }
 }
@@ -204,7 +201,7 @@ impl Recorder {
     /// Records an event from outside the simulated hosts.
     pub(crate) fn record_at(&self, at: Duration, kind: EventKind) {
         tracing::debug!(target: "history", host = self.host, ?kind);
-        self.history.events().push(Event { at, host: self.host.clone(), kind });
+        self.history.0.lock().push(Event { at, host: self.host.clone(), kind });
     }
 }
 

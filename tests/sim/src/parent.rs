@@ -8,8 +8,9 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Output};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 use crate::sabotage::{TRIALS, Trial};
 use crate::scenario;
@@ -35,7 +36,7 @@ pub(crate) fn run(seeds: Range<u64>, scenarios: &[String], jobs: usize) -> ExitC
     let first: VecDeque<Job> =
         scenarios.iter().map(|scenario| Job { scenario: scenario.clone(), seed: seeds.start }).collect();
     let succeeded = Mutex::new(true);
-    let record = |ok: bool| *succeeded.lock().expect("the lock is not poisoned") &= ok;
+    let record = |ok: bool| *succeeded.lock() &= ok;
     if !run_parallel(jobs, first, |job| is_deterministic(job, record)) {
         println!("the runs are not deterministic, so no further scenarios were run");
         return ExitCode::FAILURE;
@@ -44,7 +45,7 @@ pub(crate) fn run(seeds: Range<u64>, scenarios: &[String], jobs: usize) -> ExitC
     record(run_parallel(jobs, trials.collect(), |trial| is_detected(trial)));
     let rest = seeds.skip(1).flat_map(|seed| scenarios.iter().map(move |name| Job { scenario: name.clone(), seed }));
     record(run_parallel(jobs, rest.collect(), run_job));
-    let succeeded = *succeeded.lock().expect("the lock is not poisoned");
+    let succeeded = *succeeded.lock();
     println!("{}", if succeeded { "all invariants held" } else { "some runs failed" });
     if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -53,18 +54,18 @@ pub(crate) fn run(seeds: Range<u64>, scenarios: &[String], jobs: usize) -> ExitC
 fn run_parallel<T: Send>(jobs: usize, queue: VecDeque<T>, run: impl Fn(&T) -> bool + Sync) -> bool {
     let queue = Mutex::new(queue);
     let all_succeeded = Mutex::new(true);
-    let next = || queue.lock().expect("the lock is not poisoned").pop_front();
+    let next = || queue.lock().pop_front();
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while let Some(job) = next() {
                     let succeeded = run(&job);
-                    *all_succeeded.lock().expect("the lock is not poisoned") &= succeeded;
+                    *all_succeeded.lock() &= succeeded;
                 }
             });
         }
     });
-    all_succeeded.into_inner().expect("the lock is not poisoned")
+    all_succeeded.into_inner()
 }
 
 /// A directory that is deleted when dropped. Its name differs between runs, but the simulated code never sees it.

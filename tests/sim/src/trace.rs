@@ -4,8 +4,9 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_proto::image::digest::encode_hex;
 use sha2::{Digest as _, Sha256};
 use tracing_subscriber::filter::Targets;
@@ -53,7 +54,7 @@ impl Trace {
 
     /// The hash, and the number of lines in it.
     pub(crate) fn end(&self) -> (String, u64) {
-        let mut sink = self.0.lock().expect("the lock is not poisoned");
+        let mut sink = self.0.lock();
         if let Some(file) = &mut sink.file {
             let _ = file.flush();
         }
@@ -63,7 +64,7 @@ impl Trace {
 
 impl Write for Trace {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut sink = self.0.lock().expect("the lock is not poisoned");
+        let mut sink = self.0.lock();
         sink.hash.update(bytes);
         sink.lines += 1;
         if let Some(file) = &mut sink.file {

@@ -1,12 +1,13 @@
 //! The upstream: the synthetic registry in place of the gateway's transport, with random faults. Its downloads are recorded.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use http::request::Parts;
 use http::{Method, Request};
+use parking_lot::Mutex;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Effect, Fault, Server, StreamedResponse};
@@ -55,12 +56,12 @@ impl Upstream {
     }
 
     pub(crate) fn set_behaviour(&self, behaviour: UpstreamBehaviour) {
-        *self.behaviour.lock().expect("the lock is not poisoned") = behaviour;
+        *self.behaviour.lock() = behaviour;
     }
 
     fn draw<T>(&self, draw: impl FnOnce(&Draw, UpstreamBehaviour) -> T) -> T {
-        let behaviour = *self.behaviour.lock().expect("the lock is not poisoned");
-        draw(&self.draw.lock().expect("the lock is not poisoned"), behaviour)
+        let behaviour = *self.behaviour.lock();
+        draw(&self.draw.lock(), behaviour)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_node::testing::pipes::{Incoming, Pipes};
 use roadstead_rpc::{Connect, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, copy, copy_bidirectional, split};
@@ -29,23 +30,19 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    fn endpoints(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<ConnectionState>>> {
-        self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn listen(&self, name: &str) -> Incoming {
-        self.endpoints().insert(name.to_owned(), watch::channel(ConnectionState::Up).0);
+        self.endpoints.lock().insert(name.to_owned(), watch::channel(ConnectionState::Up).0);
         self.pipes.listen(name)
     }
 
     /// Sets the state of all connections to `name`, including open ones.
     pub(crate) fn set(&self, name: &str, state: ConnectionState) {
-        self.endpoints()[name].send_replace(state);
+        self.endpoints.lock()[name].send_replace(state);
     }
 
     /// Makes `name` resolve to all of `addresses`.
     pub(crate) fn resolve_to(&self, name: &str, addresses: &[String]) {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), addresses.to_vec());
+        self.names.lock().insert(name.to_owned(), addresses.to_vec());
     }
 }
 
@@ -86,7 +83,7 @@ pub(crate) struct WireConnector(pub(crate) Arc<Wire>);
 #[async_trait::async_trait]
 impl Connect for WireConnector {
     async fn connect(&self, name: &str) -> io::Result<Box<dyn Connection>> {
-        let state = self.0.endpoints().get(name).ok_or(io::ErrorKind::NotFound)?.subscribe();
+        let state = self.0.endpoints.lock().get(name).ok_or(io::ErrorKind::NotFound)?.subscribe();
         if *state.borrow() == ConnectionState::Refused {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
@@ -97,7 +94,7 @@ impl Connect for WireConnector {
     }
 
     async fn resolve(&self, name: &str) -> io::Result<Vec<String>> {
-        let names = self.0.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.0.names.lock();
         Ok(names.get(name).cloned().unwrap_or_else(|| vec![name.to_owned()]))
     }
 }

@@ -6,9 +6,10 @@
 //!   the provider is unavailable ────────────► cached keys are used for a day
 //! ```
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::single_flight::SingleFlight;
@@ -75,11 +76,6 @@ struct CachedKeys {
     error: Option<ProviderError>,
 }
 
-fn lock(cached: &Mutex<CachedKeys>) -> MutexGuard<'_, CachedKeys> {
-    // Critical sections only read or replace whole values, so the data is valid even if the lock is poisoned.
-    cached.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl CachedKeys {
     /// The cached keys, unless they are too old to use, and whether a refresh is due.
     fn usable(&self, now: Monotonic) -> Option<(&Arc<KeySet>, bool)> {
@@ -128,7 +124,7 @@ impl ProviderKeys {
     ) -> Result<Arc<KeySet>, KeysUnavailable> {
         let cached = self.cache.get_or_default(source);
         let (is_due, has_keys, count) = {
-            let cached = lock(&cached);
+            let cached = cached.lock();
             (cached.is_due(required, now), cached.usable(now).is_some(), cached.fetches.0)
         };
         if is_due {
@@ -137,12 +133,12 @@ impl ProviderKeys {
             let shared = Arc::clone(&cached);
             let update = move || async move {
                 // Another request may have fetched the keys since the check above.
-                if lock(&shared).fetches.0 == count {
+                if shared.lock().fetches.0 == count {
                     let timeout = limits::IDENTITY_TIMEOUT;
                     let fetched = tokio::time::timeout(timeout, fetch(&*exchange, &key)).await;
                     let timed_out = || Err(ProviderError::of(&key.issuer, ProviderErrorKind::Timeout(timeout)));
                     let fetched = fetched.unwrap_or_else(|_| timed_out());
-                    record(&mut lock(&shared), &key, fetched, now);
+                    record(&mut shared.lock(), &key, fetched, now);
                 }
             };
             let fetch = self.fetches.run(source.clone(), update);
@@ -153,7 +149,7 @@ impl ProviderKeys {
                 fetch.await.map_err(|_| KeysUnavailable::Cancelled)?;
             }
         }
-        lock(&cached).outcome(required, now)
+        cached.lock().outcome(required, now)
     }
 }
 

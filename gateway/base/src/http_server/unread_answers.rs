@@ -6,12 +6,13 @@
 //! have, and no request is refused.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::channel::oneshot;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -62,11 +63,6 @@ pub(super) struct AnswerBudgets {
 }
 
 impl UnreadAnswers {
-    fn held(&self) -> MutexGuard<'_, HeldContents> {
-        // Poisoning is ignored: no critical section leaves inconsistent values.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts a frame of a response until its last piece is taken. Returns the frame if it is too small to count.
     pub(super) fn hold(&self, bytes: Bytes, is_authorized: bool) -> Result<UnreadFrame, Bytes> {
         let piece_bytes = if is_authorized { PIECE_BYTES } else { UNAUTHORIZED_PIECE_BYTES };
@@ -74,7 +70,7 @@ impl UnreadAnswers {
             return Err(bytes);
         }
         let range = (bytes.as_ptr() as usize, bytes.len());
-        let id = self.held().add(range, bytes);
+        let id = self.0.lock().add(range, bytes);
         Ok(UnreadFrame { answers: self.clone(), range, id, piece_bytes, sent: 0, last_piece: None })
     }
 }
@@ -154,7 +150,7 @@ impl UnreadFrame {
         }
         let (_dropped, last_piece) = oneshot::channel();
         self.last_piece = Some(last_piece);
-        let bytes = self.answers.held().get(self.range, self.id).map(|held| {
+        let bytes = self.answers.0.lock().get(self.range, self.id).map(|held| {
             held.read_at = Instant::now();
             held.bytes.clone()
         });
@@ -172,7 +168,7 @@ impl UnreadFrame {
 
 impl Drop for UnreadFrame {
     fn drop(&mut self) {
-        let mut contents = self.answers.held();
+        let mut contents = self.answers.0.lock();
         let Some(held) = contents.get(self.range, self.id) else { return };
         held.readers -= 1;
         if held.readers == 0 {
@@ -211,8 +207,8 @@ mod tests {
         assert!(!is_complete(unread), "it made room");
         assert!(is_complete(slow), "its client reads, if slowly");
         assert!(others.into_iter().all(is_complete));
-        assert_eq!(answers.held().total_bytes, 0);
-        assert!(answers.held().contents.is_empty());
+        assert_eq!(answers.0.lock().total_bytes, 0);
+        assert!(answers.0.lock().contents.is_empty());
     }
 
     #[tokio::test]
@@ -220,9 +216,9 @@ mod tests {
         let answers = UnreadAnswers::default();
         let cached = Bytes::from(vec![7; SIZE]);
         let frames: Vec<_> = (0..2 * UNREAD_MAX / SIZE).map(|_| answers.hold(cached.clone(), true).unwrap()).collect();
-        assert_eq!(answers.held().total_bytes, SIZE);
+        assert_eq!(answers.0.lock().total_bytes, SIZE);
         assert!(frames.into_iter().all(is_complete));
-        assert_eq!(answers.held().total_bytes, 0);
+        assert_eq!(answers.0.lock().total_bytes, 0);
     }
 
     #[tokio::test]

@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::mem::discriminant;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::GroupId;
 
 use crate::headers::client_address::ClientNetwork;
@@ -63,13 +64,8 @@ pub struct Buffer {
 pub struct BuffersFull;
 
 impl BufferBudget {
-    fn used(&self) -> MutexGuard<'_, HashMap<BufferOwner, usize>> {
-        // Poisoning is ignored: no critical section leaves an inconsistent value.
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn take(&self, owner: BufferOwner, bytes: usize) -> Result<(), BuffersFull> {
-        let mut used = self.used();
+        let mut used = self.used.lock();
         let total = used.values().sum::<usize>();
         let of_owner = used.get(&owner).copied().unwrap_or_default();
         let of_its_kind = || {
@@ -89,7 +85,7 @@ impl BufferBudget {
     }
 
     fn release(&self, owner: BufferOwner, bytes: usize) {
-        let mut used = self.used();
+        let mut used = self.used.lock();
         if let Some(of_owner) = used.get_mut(&owner) {
             *of_owner = of_owner.saturating_sub(bytes);
             if *of_owner == 0 {
@@ -185,7 +181,7 @@ mod tests {
         assert!(!fill(BufferOwner::Group(GroupId(2))).is_empty(), "clients leave memory to upstreams");
         drop(of_clients);
         drop(of_one);
-        assert!(buffers.used().is_empty());
+        assert!(buffers.used.lock().is_empty());
     }
 
     #[test]

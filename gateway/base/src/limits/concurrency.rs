@@ -8,10 +8,11 @@ use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::SourceId;
 use tokio::sync::{oneshot, watch};
@@ -181,8 +182,7 @@ impl<K: Clone + Eq + Hash> Drop for Queued<K> {
 
 impl<K> ConcurrencyLimits<K> {
     fn lock(&self) -> MutexGuard<'_, Limits<K>> {
-        // Poisoning is ignored: no critical section leaves inconsistent values.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -338,14 +338,9 @@ impl SourceLimits {
         self.of_a_client + self.of_a_client / 2
     }
 
-    fn clients(&self) -> MutexGuard<'_, HashMap<(GroupId, SourceId), ConcurrencyLimits<ClientKey>>> {
-        // Poisoning is ignored: every critical section only inserts or removes.
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub async fn take(&self, Requester { group, client, .. }: Requester, source: &SourceId) -> SourceSlot {
         let clients = {
-            let mut clients = self.clients();
+            let mut clients = self.clients.lock();
             let key = (group, source.clone());
             if !clients.contains_key(&key) {
                 clients.retain(|_, limits| limits.is_shared());
@@ -357,7 +352,7 @@ impl SourceLimits {
                 clients: ConcurrencyLimits::new(usize::MAX, (self.per_group * 2 / 3).max(1)),
                 sources: ConcurrencyLimits::new(self.per_group, self.of_a_source()),
             };
-            self.shares.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone()
+            self.shares.lock().entry(group).or_insert_with(new).clone()
         };
         // From the narrowest limit to the widest: requests that wait for a stalled source hold no slot of the group.
         let of_client = clients.take(&client).await;
@@ -367,7 +362,7 @@ impl SourceLimits {
 
     /// Whether requests of a group to a source wait for a slot.
     pub fn has_queue(&self, group: GroupId, source: &SourceId) -> bool {
-        self.clients().get(&(group, source.clone())).is_some_and(ConcurrencyLimits::has_queue)
+        self.clients.lock().get(&(group, source.clone())).is_some_and(ConcurrencyLimits::has_queue)
     }
 }
 

@@ -5,9 +5,10 @@
 //! deleted or was never used has no series. All other labels are constants, so the limits of a group also limit its series.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 use roadstead_proto::configuration::label::Label;
@@ -74,17 +75,12 @@ impl SeriesByObject {
         Self { kind, families, descs: families.iter().map(desc).collect(), objects: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, ObjectSeries>> {
-        // Each critical section leaves a consistent value, so a poisoned lock can be used.
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the objects that have metrics, and removes the series of all others. Gauges end when the source changes.
     pub(super) fn set_objects<'a>(&self, objects: impl Iterator<Item = (u64, &'a Arc<Label>, Option<&'a SourceId>)>) {
         let is_gauge = |name: &str| {
             self.families.iter().any(|family| family.name == name && family.instrument == Instrument::Gauge)
         };
-        let mut all = self.lock();
+        let mut all = self.objects.lock();
         let mut before = std::mem::take(&mut *all);
         for (id, label, source) in objects {
             all.entry(id).or_insert_with(|| {
@@ -100,7 +96,7 @@ impl SeriesByObject {
     }
 
     fn update(&self, id: u64, family: &Family, labels: LabelValues, change: impl FnOnce(&mut Series)) {
-        if let Some(object) = self.lock().get_mut(&id) {
+        if let Some(object) = self.objects.lock().get_mut(&id) {
             change(object.series.entry((family.name, labels)).or_default());
         }
     }
@@ -160,7 +156,7 @@ impl Collector for SeriesByObject {
 
     fn collect(&self) -> Vec<MetricFamily> {
         // A copy, so that requests do not wait for the export.
-        let used: Vec<_> = self.lock().values().filter(|object| !object.series.is_empty()).cloned().collect();
+        let used: Vec<_> = self.objects.lock().values().filter(|object| !object.series.is_empty()).cloned().collect();
         self.families.iter().map(|family| self.export(family, &used)).collect()
     }
 }

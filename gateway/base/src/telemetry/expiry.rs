@@ -1,8 +1,9 @@
 //! The certificates and tokens that a process watches: the days until each expires, as metrics and as warnings in the log.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
@@ -89,11 +90,6 @@ impl Expiries {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Watched>> {
-        // A poisoned lock stays usable: every critical section only reads or inserts.
-        self.by_source.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn series(&self, expiring: &Expiring) -> (&IntGaugeVec, Vec<String>) {
         match expiring {
             Expiring::Token { name, group_path, .. } => (&self.tokens, vec![group_path.clone(), name.clone()]),
@@ -104,7 +100,7 @@ impl Expiries {
     /// Replaces what `source` has reported before. Warns whenever a number of days below [`EXPIRY_WARNING_DAYS`] is new.
     pub fn update(&self, source: &str, expiries: &[(Expiring, Timestamp)], now: Timestamp) {
         let after: Watched = expiries.iter().map(|(what, at)| (what.clone(), *at, now.days_until(*at))).collect();
-        let before = self.lock().insert(source.to_owned(), after.clone()).unwrap_or_default();
+        let before = self.by_source.lock().insert(source.to_owned(), after.clone()).unwrap_or_default();
         for (expiring, ..) in before.difference(&after) {
             if expiries.iter().all(|(other, _)| other != expiring) {
                 let (gauge, labels) = self.series(expiring);
@@ -123,7 +119,7 @@ impl Expiries {
 
     /// The certificate files of this process.
     pub fn files(&self) -> Vec<(Expiring, Timestamp)> {
-        let by_source = self.lock();
+        let by_source = self.by_source.lock();
         let files = by_source.values().flatten().filter(|(expiring, ..)| matches!(expiring, Expiring::File(_)));
         files.map(|(expiring, at, _)| (expiring.clone(), *at)).collect()
     }

@@ -1,8 +1,8 @@
 //! Limits how often a message is logged whose cause can occur with every request.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Time between two messages of the same kind.
@@ -19,7 +19,7 @@ impl LogLimit {
 
     /// Whether the message may be logged now.
     pub fn allows(&self) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let now = Instant::now();
         let is_allowed = last.is_none_or(|last| now.duration_since(last) >= LOG_EVERY);
         if is_allowed {

@@ -8,12 +8,13 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
 use futures::StreamExt as _;
 use futures::stream::unfold;
+use parking_lot::Mutex;
 use roadstead_access::authorization::OngoingPermit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::telemetry::steps;
@@ -250,13 +251,8 @@ impl ReleasableSource {
         Self(Mutex::new(SourceUse { source, read_at: now, is_awaited: false, read_bytes: 0, counted_from: now }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, SourceUse> {
-        // Poisoning is ignored: a source that has panicked is not polled again.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn poll_next(&self, range: &Range<u64>, context: &mut Context<'_>) -> Poll<SourceItem> {
-        let mut current = self.lock();
+        let mut current = self.0.lock();
         let Some(source) = &mut current.source else { return Poll::Ready(SourceItem::Elsewhere) };
         let polled = source.poll_next(range, context);
         if let Poll::Ready(SourceItem::Bytes(Some(Ok(piece)))) = &polled {
@@ -268,21 +264,21 @@ impl ReleasableSource {
     }
 
     fn take(&self) -> Option<BlobSource> {
-        self.lock().source.take().map(|opened| opened.source)
+        self.0.lock().source.take().map(|opened| opened.source)
     }
 
     fn set(&self, source: OpenSource) {
-        self.lock().source = Some(source);
+        self.0.lock().source = Some(source);
     }
 }
 
 impl ClientRead for ReleasableSource {
     fn object(&self) -> Option<ObjectKey> {
-        self.lock().source.as_ref()?.source.kept_object()
+        self.0.lock().source.as_ref()?.source.kept_object()
     }
 
     fn release_beyond(&self, patience: Patience) {
-        let mut current = self.lock();
+        let mut current = self.0.lock();
         let is_slow = match patience {
             Patience::Pause(duration) => current.read_at.elapsed() >= duration,
             Patience::Speed(bytes_per_second) => {

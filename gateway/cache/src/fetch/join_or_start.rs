@@ -1,8 +1,9 @@
 //! The running downloads of this gateway. Requests for the same blob of a source share one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_base::headers::loop_detection;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -123,19 +124,14 @@ impl RunningDownloads {
         self.coordinator.limits.quiet().await;
     }
 
-    fn running(&self) -> MutexGuard<'_, HashMap<DownloadKey, Arc<Download>>> {
-        // A poisoned lock stays usable: every critical section only inserts or removes.
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The running download of a digest from a source.
     pub(super) fn find(&self, source: &SourceId, digest: &Digest) -> Option<Arc<Download>> {
-        self.running().get(&(source.clone(), *digest, None)).cloned()
+        self.running.lock().get(&(source.clone(), *digest, None)).cloned()
     }
 
     /// The downloads that visible groups have started and that have received bytes, oldest first.
     pub fn list(&self, is_visible: impl Fn(GroupId) -> bool) -> Vec<roadstead_api::Download> {
-        let mut downloads: Vec<Arc<Download>> = self.running().values().cloned().collect();
+        let mut downloads: Vec<Arc<Download>> = self.running.lock().values().cloned().collect();
         downloads.retain(|download| is_visible(download.target().requester.group) && download.transferred().0 > 0);
         downloads.sort_by_key(|download| download.requested_at);
         let describe = |download: &Arc<Download>| {
@@ -160,7 +156,7 @@ impl RunningDownloads {
 
     /// Removes a download from the running ones, unless another one has replaced it.
     pub(super) fn remove(&self, download: &Arc<Download>) {
-        let mut running = self.running();
+        let mut running = self.running.lock();
         for repository in [None, key(download.target(), SharedBy::Repository).2] {
             let key = (download.source.clone(), download.digest(), repository);
             if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, download)) {
@@ -176,7 +172,7 @@ impl RunningDownloads {
         size: u64,
         unreadable: Option<FencingToken>,
     ) -> Option<Arc<Download>> {
-        if self.running().contains_key(&key(target, SharedBy::Region)) {
+        if self.running.lock().contains_key(&key(target, SharedBy::Region)) {
             return None;
         }
         // The reader is dropped at once, so that the spool never waits for it.
@@ -199,7 +195,7 @@ impl RunningDownloads {
         let view = &target.view;
         let key = key(target, shared_by);
         let (joined, state) = {
-            let mut running = self.running();
+            let mut running = self.running.lock();
             let current = running.get(&key);
             if let Some(download) = current
                 && download.spool().has_beginning()
@@ -269,7 +265,7 @@ impl RunningDownloads {
     /// Ends a prefetch, unless a client has joined it.
     pub(super) fn abandon_prefetch(&self, download: &Arc<Download>) {
         // Clients join under the same lock.
-        let mut running = self.running();
+        let mut running = self.running.lock();
         if download.priority().is_prefetch() {
             running.retain(|_, other| !Arc::ptr_eq(other, download));
             download.priority().abandoned.cancel();

@@ -1,9 +1,10 @@
 //! Recent responses of upstreams without content: "not here" and faults. Also objects that the store has not answered.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::{Remembered, Timed};
 use roadstead_base::metadata::snapshot::UpstreamView;
@@ -145,14 +146,14 @@ impl RecentFailures {
 
     /// Such content that this gateway has found recently, for the other gateways.
     pub fn deleted_content(&self) -> Vec<EntryRef> {
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         let now = self.clock.monotonic();
         reported.retain(|content| content.is_valid(now));
         reported.iter().map(|content| content.answer.clone()).collect()
     }
 
     fn report_deletion(&self, content: &EntryRef) {
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         reported.retain(|known| {
             (known.answer.upstream, &known.answer.repository) != (content.upstream, &content.repository)
         });

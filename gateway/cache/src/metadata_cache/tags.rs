@@ -5,8 +5,9 @@
 //! and fail rather than serve the older image.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use roadstead_proto::cache::entry::{Absence, TagEntry};
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
@@ -46,8 +47,7 @@ pub struct TagAnswers {
 
 impl CachedTag {
     fn read(&self) -> RwLockReadGuard<'_, SharedTag> {
-        // A poisoned lock stays usable: every critical section only assigns.
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     pub fn entry(&self) -> Option<TagEntry> {
@@ -73,7 +73,7 @@ impl CachedTag {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut SharedTag) -> T) -> T {
-        change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.0.write())
     }
 
     /// Keeps what the upstream has just answered to this gateway.

@@ -11,9 +11,10 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::cache::object::Retired;
 use roadstead_proto::configuration::registry::GroupId;
@@ -170,8 +171,7 @@ impl StoredObjects {
     }
 
     fn lock(&self) -> MutexGuard<'_, Reads> {
-        // A poisoned lock stays usable: every critical section only inserts or removes.
-        self.reads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reads.lock()
     }
 
     /// Begins to read an object. `None` if it is damaged or about to be deleted.
@@ -297,7 +297,7 @@ mod tests {
         }
 
         fn release_beyond(&self, patience: Patience) {
-            *self.1.lock().unwrap() = Some(patience);
+            *self.1.lock() = Some(patience);
         }
     }
 
@@ -310,7 +310,7 @@ mod tests {
         clients.iter().for_each(|client| objects.add_client(Arc::downgrade(client) as _));
         let patience = || {
             objects.released();
-            clients.each_ref().map(|client| client.1.lock().unwrap().unwrap())
+            clients.each_ref().map(|client| client.1.lock().unwrap())
         };
         let normal = Patience::Pause(UNREAD_MAX);
         let short = Patience::Pause(RETIRED_UNREAD_MAX);

@@ -1,8 +1,8 @@
 //! The space of the store: how much is in use, and what may still be stored.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use roadstead_proto::configuration::registry::GroupId;
@@ -35,11 +35,6 @@ impl StoredObjects {
         ((is_replacement || !self.is_full_for(group)) && reservation.request(size)).then_some(reservation)
     }
 
-    fn reserved(&self) -> MutexGuard<'_, HashMap<GroupId, u64>> {
-        // A poisoned lock stays usable: every critical section only adds and subtracts.
-        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether no more layers are stored now. Manifests and configurations still are: they are small, and upstreams count the requests
     /// for manifests.
     pub fn is_full(&self) -> bool {
@@ -50,7 +45,7 @@ impl StoredObjects {
     /// counts as at most half of the store, and without the group that has announced most. The `ignored` bytes of the group do not count.
     fn is_full_for_layers(&self, group: Option<GroupId>, ignored: u64) -> bool {
         let limit = self.limit.load(Ordering::Relaxed);
-        let reserved = self.reserved();
+        let reserved = self.reserved.lock();
         let own = group.and_then(|group| reserved.get(&group)).copied().unwrap_or_default();
         let others = reserved.iter().filter(|(other, _)| group.is_some_and(|group| group != **other));
         let largest = others.map(|(_, bytes)| *bytes).max().unwrap_or_default();
@@ -65,12 +60,12 @@ impl StoredObjects {
 
     /// Sets the groups with far more cache entries than their quota.
     pub fn set_full_groups(&self, groups: HashSet<GroupId>) {
-        *self.full_groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
+        *self.full_groups.lock() = groups;
     }
 
     /// Whether new content of a group is served without being stored.
     pub fn is_full_for(&self, group: GroupId) -> bool {
-        self.full_groups.lock().unwrap_or_else(PoisonError::into_inner).contains(&group)
+        self.full_groups.lock().contains(&group)
     }
 
     fn is_small(&self, bytes: u64) -> bool {
@@ -148,7 +143,7 @@ impl StoreReservation {
     }
 
     fn set(&mut self, bytes: u64) {
-        let mut reserved = self.objects.reserved();
+        let mut reserved = self.objects.reserved.lock();
         let own = reserved.entry(self.group).or_default();
         *own = *own - self.bytes + bytes;
         if *own == 0 {

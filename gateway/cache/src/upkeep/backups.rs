@@ -7,13 +7,14 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
 use futures::TryStreamExt as _;
+use parking_lot::Mutex;
 use roadstead_base::metrics::SpaceMetrics;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_proto::clock::Clock;
@@ -155,20 +156,16 @@ impl Backups {
         stop.run_until_cancelled(work).await;
     }
 
-    fn foreign(&self) -> MutexGuard<'_, BTreeSet<BackupName>> {
-        self.foreign.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A backup that cannot be read now is tried again: the store may fail, or have archived the object.
     async fn is_own(&self, backup: &Backup) -> bool {
-        if self.foreign().contains(&backup.name) {
+        if self.foreign.lock().contains(&backup.name) {
             return false;
         }
         match check_key(&self.owner.store, &self.keyring, backup).await {
             Ok(()) => return true,
             Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
                 warn!(backup = %backup.name, "the secret key does not open a backup in the store; it does not count");
-                self.foreign().insert(backup.name);
+                self.foreign.lock().insert(backup.name);
             }
             Err(error) => {
                 warn!(backup = %backup.name, %error, "a backup in the store cannot be read; it does not count")
@@ -180,7 +177,7 @@ impl Backups {
     async fn find_newest(&self) -> Result<(), BackupError> {
         let backups = self.owner.store.backups().await?;
         let listed: BTreeSet<BackupName> = backups.iter().map(|backup| backup.name).collect();
-        self.foreign().retain(|name| listed.contains(name));
+        self.foreign.lock().retain(|name| listed.contains(name));
         let mut newest = 0;
         for backup in usable(&backups, self.clock.now()) {
             if self.newest() == Some(backup.name.time()) || self.is_own(backup).await {
@@ -199,7 +196,7 @@ impl Backups {
         self.delete_unneeded().await?;
         let backup = BackupName::at(self.clock.now());
         let bytes = write(&self.owner.store, &self.keyring, backup, self.owner.meta.snapshot().await?).await?;
-        self.foreign().remove(&backup);
+        self.foreign.lock().remove(&backup);
         self.newest.store(backup.time().0, Ordering::Relaxed);
         info!(%backup, bytes, "wrote a backup of the metadata");
         self.delete_unneeded().await

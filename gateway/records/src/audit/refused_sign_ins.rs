@@ -3,10 +3,11 @@
 //! lock out the others at its address.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
+use parking_lot::Mutex;
 use roadstead_api::{ObjectLine, PrincipalLine};
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::memory::bounded_cache::Cache;
@@ -44,7 +45,7 @@ impl RefusedSignIns {
         let now = self.clock.monotonic();
         let count = self.by_client.get_or_default(&client.into());
         let summed_up = {
-            let mut count = count.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut count = count.lock();
             count.refused += 1;
             let refused = count.refused;
             let is_due = count.recorded_at.is_none_or(|at| now.since(at) >= SUMMARY_EVERY);

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits::AUDIT_SEGMENT_BYTES;
@@ -76,7 +76,7 @@ impl AuditSpace {
     /// Adds to what a group's changes of access have taken today. Returns that sum, and how much they may take: as much as all
     /// groups leave free.
     pub(super) fn add_access_change(&self, today: Day, group: GroupId, bytes: u64) -> (u64, u64) {
-        let (day, by_group) = &mut *self.access_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let (day, by_group) = &mut *self.access_changes.lock();
         if std::mem::replace(day, today) != today {
             by_group.clear();
         }

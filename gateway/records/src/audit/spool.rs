@@ -7,8 +7,9 @@ use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
@@ -21,11 +22,11 @@ pub(super) struct ActiveSegment(Arc<Mutex<Option<SegmentName>>>);
 
 impl ActiveSegment {
     fn set(&self, name: Option<SegmentName>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = name;
+        *self.0.lock() = name;
     }
 
     fn name(&self) -> Option<SegmentName> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

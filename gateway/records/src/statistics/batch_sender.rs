@@ -1,9 +1,10 @@
 //! Sends what a gateway has gathered in memory to the metadata, in batches and with retries.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use tokio::sync::Notify;
@@ -45,11 +46,6 @@ pub(crate) struct BatchSender<B> {
     due: Notify,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each critical section leaves a consistent value, so a poisoned lock can be used.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<B: Buffer> BatchSender<B> {
     pub fn new(meta: Arc<dyn MetaStore>, buffer: B) -> Self {
         let sending = tokio::sync::Mutex::new(false);
@@ -58,7 +54,7 @@ impl<B: Buffer> BatchSender<B> {
 
     /// Calls `access` with the locked buffer.
     pub(crate) fn with_buffer<T>(&self, access: impl FnOnce(&mut B) -> T) -> T {
-        let mut buffer = lock(&self.buffer);
+        let mut buffer = self.buffer.lock();
         let was_due = buffer.is_due();
         let result = access(&mut buffer);
         if !was_due && buffer.is_due() {
@@ -69,7 +65,7 @@ impl<B: Buffer> BatchSender<B> {
 
     /// The commands that have left the buffer, and that the metadata has not confirmed yet.
     pub fn unconfirmed(&self) -> Vec<Command> {
-        lock(&self.unconfirmed).iter().cloned().collect()
+        self.unconfirmed.lock().iter().cloned().collect()
     }
 
     /// Makes [`Self::run`] send without waiting for the interval.
@@ -100,7 +96,7 @@ impl<B: Buffer> BatchSender<B> {
         let sent = async {
             // The buffer keeps adding up while earlier commands are unconfirmed, so these never accumulate.
             self.propose_unconfirmed().await?;
-            self.with_buffer(|buffer| lock(&self.unconfirmed).extend(buffer.take_commands()));
+            self.with_buffer(|buffer| self.unconfirmed.lock().extend(buffer.take_commands()));
             self.propose_unconfirmed().await
         };
         let log = |error: &MetaError| debug!(%error, "{} could not be sent to the metadata: they are sent again later", B::CONTENT);
@@ -109,10 +105,10 @@ impl<B: Buffer> BatchSender<B> {
     }
 
     async fn propose_unconfirmed(&self) -> Result<(), MetaError> {
-        let next = || lock(&self.unconfirmed).front().cloned();
+        let next = || self.unconfirmed.lock().front().cloned();
         while let Some(command) = next() {
             self.meta.propose(command).await?;
-            lock(&self.unconfirmed).pop_front();
+            self.unconfirmed.lock().pop_front();
         }
         Ok(())
     }

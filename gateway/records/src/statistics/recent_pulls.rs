@@ -1,9 +1,9 @@
 //! The pulls of the last 15 minutes at this gateway, in memory, for the live page.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -34,10 +34,6 @@ pub struct GroupPulls {
 }
 
 impl RecentPulls {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Option<GroupId>, GroupPulls, SeededHasher>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn add(&self, requests: &[CountedRequest<'_>], snapshot: &Snapshot) {
         let is_listed = |counts: &Counts| counts.pulls + counts.failed_pulls + counts.refused_pulls > 0;
         let all: Vec<_> = requests.iter().filter(|request| is_listed(&request.counts)).collect();
@@ -49,7 +45,7 @@ impl RecentPulls {
                 by_group.entry(group).or_default().push(*request);
             }
         }
-        let mut groups = self.lock();
+        let mut groups = self.0.lock();
         groups.entry(None).or_default().add(&all);
         for (group, requests) in by_group {
             groups.entry(Some(group)).or_default().add(&requests);
@@ -61,7 +57,7 @@ impl RecentPulls {
 
     /// A copy, so that the writer does not wait while a report is computed.
     pub fn of(&self, group: Option<GroupId>) -> GroupPulls {
-        self.lock().get(&group).cloned().unwrap_or_default()
+        self.0.lock().get(&group).cloned().unwrap_or_default()
     }
 }
 

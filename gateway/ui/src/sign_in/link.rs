@@ -3,7 +3,7 @@
 //! The code of the first start exists only in the memory of its process. That of `roadstead ui` is the encrypted token, so that it
 //! works at every gateway, and the metadata records its use.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
@@ -13,6 +13,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use roadstead_api::endpoints::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
 use roadstead_api::{Caller, v1};
@@ -70,7 +71,7 @@ impl UnusedLink {
     }
 
     fn redeem(&self, code: &str, now: Timestamp) -> Option<Secret> {
-        let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut link = self.link.lock();
         link.take_if(|link| now < self.ends_at && link.has_code(code)).map(|link| link.token)
     }
 }

@@ -13,10 +13,11 @@
 //! failed sign-ins, except in the middle of such a start. Changed credentials have another [`SourceId`] and start as
 //! untried. A pause ends early if a sign-in works at any gateway, or if the upstream is saved again.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester, Slot};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Timed;
@@ -122,11 +123,6 @@ impl Default for SignInAttempts {
 }
 
 impl SignInAttempts {
-    fn state(&self) -> MutexGuard<'_, CredentialState> {
-        // Each critical section leaves a consistent value, so a poisoned lock can be used.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn allow(&self, state: &mut CredentialState, concurrent: usize) {
         state.concurrent = concurrent;
         self.requests.resize(concurrent.max(1));
@@ -154,7 +150,7 @@ impl CredentialGuard {
     /// Notes the password that is about to be sent. The refusal of an earlier one does not apply to it.
     pub(crate) fn note_password(&self, source: &SourceId, password: &HeaderValue) {
         let attempts = self.attempts.get_or_default(source);
-        let mut state = attempts.state();
+        let mut state = attempts.state.lock();
         if state.password.replace(password.clone()).is_some_and(|earlier| earlier != password) {
             state.renewed_at = Some(self.clock.monotonic());
             self.end_pause(&mut state);
@@ -170,7 +166,7 @@ impl CredentialGuard {
     ) -> Result<Slot, UpstreamFault> {
         let attempts = self.attempts.get_or_default(&account.source);
         {
-            let mut state = attempts.state();
+            let mut state = attempts.state.lock();
             if state.saved_at < account.saved_at {
                 state.saved_at = account.saved_at;
                 self.end_pause(&mut state);
@@ -182,7 +178,7 @@ impl CredentialGuard {
             }
         }
         let slot = deadline.queue(async |requester| attempts.requests.take(&requester.key()).await).await?;
-        let state = attempts.state();
+        let state = attempts.state.lock();
         let now = self.clock.monotonic();
         let Some(refusal) = state.refusal.as_ref().filter(|refusal| refusal.is_valid(now)) else { return Ok(slot) };
         Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(refusal.until().since(now)))
@@ -198,7 +194,7 @@ impl CredentialGuard {
         let attempts = self.attempts.get_or_default(&account.source);
         let answered_at = Instant::now();
         let mut checked_at = attempts.checked_at.lock().await;
-        let refusal = attempts.state().refusal.clone();
+        let refusal = attempts.state.lock().refusal.clone();
         let began = Instant::now();
         let result = match refusal {
             Some(refusal) if refusal.is_valid(self.clock.monotonic()) => {
@@ -214,7 +210,7 @@ impl CredentialGuard {
     /// Notes a repository that has delivered content with the credentials.
     pub(crate) fn record_repository(&self, account: &UpstreamAccount, repository: &RepositoryName) {
         let attempts = self.attempts.get_or_default(&account.source);
-        let [latest, before] = &mut attempts.state().repositories;
+        let [latest, before] = &mut attempts.state.lock().repositories;
         if latest.as_ref() != Some(repository) {
             *before = latest.replace(repository.clone());
         }
@@ -223,7 +219,8 @@ impl CredentialGuard {
     /// Such repositories, to check the password at a registry where only repositories do. Otherwise one invented name would pause
     /// the account. There are two, because the refused one may be the latest.
     pub(super) fn known_repositories(&self, account: &UpstreamAccount) -> impl Iterator<Item = RepositoryName> + use<> {
-        let repositories = self.attempts.get(&account.source).map(|attempts| attempts.state().repositories.clone());
+        let repositories =
+            self.attempts.get(&account.source).map(|attempts| attempts.state.lock().repositories.clone());
         repositories.into_iter().flatten().flatten()
     }
 
@@ -244,7 +241,7 @@ impl CredentialGuard {
     /// The recent sign-ins of this gateway, for the others.
     pub(crate) fn report(&self, now: Monotonic) -> impl Iterator<Item = SourceStatus> {
         self.attempts.iter().filter_map(move |entry| {
-            let (at, group) = entry.1.state().accepted?;
+            let (at, group) = entry.1.state.lock().accepted?;
             let status = SourceStatus { signed_in: Some(now.since(at)), ..SourceStatus::new(group, entry.0.clone()) };
             status.is_news().then_some(status)
         })
@@ -256,7 +253,7 @@ impl CredentialGuard {
         now: Monotonic,
     ) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, UpstreamFault)> {
         self.attempts.iter().filter_map(move |entry| {
-            let Timed { answer, at, .. } = entry.1.state().refusal.clone()?;
+            let Timed { answer, at, .. } = entry.1.state.lock().refusal.clone()?;
             let is_shown = answer.upstream != UNSAVED_UPSTREAM && now.since(at) < REFUSAL_SHOWN_FOR;
             is_shown.then(|| (answer.group, entry.0.clone(), at, UpstreamFault::CredentialsRefused(answer.status)))
         })
@@ -265,7 +262,7 @@ impl CredentialGuard {
     /// Ends a pause that began before the sign-in that a gateway reports.
     pub(crate) fn apply(&self, status: &SourceStatus, requested_at: Monotonic) {
         let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
-        let mut state = attempts.state();
+        let mut state = attempts.state.lock();
         if state.refusal.as_ref().is_some_and(|refusal| refusal.at < requested_at.before(age)) {
             self.end_pause(&mut state);
         }
@@ -280,13 +277,13 @@ impl CredentialGuard {
 
     /// Whether the credentials were accepted so recently that they have hardly changed since.
     pub(crate) fn has_just_accepted(&self, account: &UpstreamAccount) -> bool {
-        let accepted = self.attempts.get_or_default(&account.source).state().accepted;
+        let accepted = self.attempts.get_or_default(&account.source).state.lock().accepted;
         accepted.is_some_and(|(at, _)| self.clock.monotonic().since(at) <= QUIET)
     }
 
     pub(crate) fn record_accepted(&self, account: &UpstreamAccount) {
         let attempts = self.attempts.get_or_default(&account.source);
-        let mut state = attempts.state();
+        let mut state = attempts.state.lock();
         let concurrent = (state.concurrent + 1).clamp(CONCURRENT_AFTER_QUIET, CONCURRENT_MAX);
         attempts.allow(&mut state, concurrent);
         state.accepted = Some((self.clock.monotonic(), account.group));
@@ -296,7 +293,7 @@ impl CredentialGuard {
     fn record_refused(&self, account: &UpstreamAccount, status: StatusCode) {
         let attempts = self.attempts.get_or_default(&account.source);
         let now = self.clock.monotonic();
-        let mut state = attempts.state();
+        let mut state = attempts.state.lock();
         let pause = match &state.refusal {
             // This sign-in was in progress when another one was refused.
             Some(refusal) if refusal.is_valid(now) => return,

@@ -11,10 +11,11 @@
 //! because reports would circulate and never expire. It is ignored if the source counts the two gateways separately, by
 //! address.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::metrics::UpstreamMetrics;
@@ -94,11 +95,6 @@ fn key(view: &UpstreamView) -> (GroupId, SourceId) {
     (view.pulling_group(), view.source.clone())
 }
 
-fn lock(shared: &SharedHealth) -> MutexGuard<'_, SourceHealth> {
-    // Each critical section leaves a consistent value, so a poisoned lock can be used.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// See the module documentation.
 pub(crate) struct CircuitBreakers {
     sources: Cache<(GroupId, SourceId), SharedHealth>,
@@ -133,7 +129,7 @@ impl CircuitBreakers {
     ) -> Result<RequestGuard, UpstreamFault> {
         let health = self.sources.get_or_default(&key(view));
         let admission = {
-            let mut locked = lock(&health);
+            let mut locked = health.lock();
             if !locked.upstreams.contains(&view.upstream.id) {
                 locked.upstreams.push(view.upstream.id);
             }
@@ -183,19 +179,19 @@ impl CircuitBreakers {
     /// The end of the probe, if a request for a blob probes now.
     fn blob_probe(&self, view: &UpstreamView) -> Option<OwnedNotified> {
         let health = self.sources.get(&key(view))?;
-        let locked = lock(&health);
+        let locked = health.lock();
         locked.blobs.is_probing().then(|| Arc::clone(&locked.blob_probe_ended).notified_owned())
     }
 
     /// Whether the circuit breaker is closed.
     pub(crate) fn is_closed(&self, view: &UpstreamView, circuit: Circuit) -> bool {
-        self.sources.get(&key(view)).is_none_or(|health| lock(&health).breaker(circuit).level() == 0)
+        self.sources.get(&key(view)).is_none_or(|health| health.lock().breaker(circuit).level() == 0)
     }
 
     /// The fault with which a request would be refused now. The call does not count as a request.
     pub(crate) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> Option<UpstreamFault> {
         let health = self.sources.get(&key(view))?;
-        let mut locked = lock(&health);
+        let mut locked = health.lock();
         let would_wait = circuit == Circuit::Blobs && locked.blobs.is_probing();
         locked.breaker(circuit).refusal(now).filter(|_| !would_wait)
     }
@@ -205,7 +201,7 @@ impl CircuitBreakers {
         let Some(reading) = RateLimitStatus::from_headers(headers, now) else { return };
         self.metrics.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
         let health = self.sources.get_or_default(&key(view));
-        let mut locked = lock(&health);
+        let mut locked = health.lock();
         if reading.answer.remaining == 0 && locked.budget.as_ref().is_none_or(|before| before.answer.remaining > 0) {
             warn!(
                 upstream = %view.label, limit = ?reading.answer.limit, window = ?reading.validity,
@@ -223,14 +219,14 @@ impl CircuitBreakers {
     /// Records that a connection test worked.
     pub(crate) fn record_recovery(&self, view: &UpstreamView, now: Monotonic) {
         let health = self.sources.get_or_default(&key(view));
-        let mut locked = lock(&health);
+        let mut locked = health.lock();
         locked.recovered_at = Some(now);
         locked.apply_recovery(now);
     }
 
     /// Records that a connection test failed.
     pub(crate) fn record_failed_test(&self, view: &UpstreamView, fault: &UpstreamFault, now: Monotonic) {
-        lock(&self.sources.get_or_default(&key(view))).last_failure.record(
+        self.sources.get_or_default(&key(view)).lock().last_failure.record(
             Circuit::Manifests.label(),
             Some(fault),
             now,
@@ -244,7 +240,7 @@ impl CircuitBreakers {
     ) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, UpstreamFault)> {
         self.sources.iter().filter_map(move |entry| {
             let ((group, source), health) = &*entry;
-            let locked = lock(health);
+            let locked = health.lock();
             let is_paused = locked.blobs.refusal(now).is_some() || locked.manifests.refusal(now).is_some();
             let failure = locked.last_failure.latest().filter(|failure| is_paused || failure.is_valid(now))?;
             Some((*group, source.clone(), failure.at, failure.answer.clone()))
@@ -255,7 +251,7 @@ impl CircuitBreakers {
     pub(crate) fn report(&self, now: Monotonic) -> Vec<SourceStatus> {
         let statuses = self.sources.iter().map(|entry| {
             let ((group, source), health) = &*entry;
-            let locked = lock(health);
+            let locked = health.lock();
             let wait = |breaker: &CircuitBreaker| {
                 breaker.requested_wait(now).map(|(left, status)| RetryAfter { left, status: status.as_u16() })
             };
@@ -280,7 +276,7 @@ impl CircuitBreakers {
             let reading =
                 reading.and_then(|rate| RateLimitStatus::from_reading(rate, status.counted.clone(), requested_at));
             let health = self.sources.get_or_default(&(status.group, status.source.clone()));
-            let mut locked = lock(&health);
+            let mut locked = health.lock();
             if let Some(age) = status.recovered {
                 locked.apply_recovery(requested_at.before(age));
             }
@@ -331,7 +327,7 @@ impl CircuitBreakers {
     /// The last rate budget that the upstream has reported.
     pub(crate) fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
         let health = self.sources.get(&key(view))?;
-        lock(&health).budget.clone()
+        health.lock().budget.clone()
     }
 
     /// The validity of a tag that was confirmed at `checked_at`, stretched as the budget shrinks.
@@ -349,7 +345,7 @@ impl CircuitBreakers {
 impl RequestGuard {
     /// Records how the request ended.
     pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>, UpstreamFault>, now: Monotonic) {
-        lock(&self.health).last_failure.record(self.circuit.label(), answer.as_ref().err(), now);
+        self.health.lock().last_failure.record(self.circuit.label(), answer.as_ref().err(), now);
         let result = match answer {
             Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
             _ => RequestResult::Answered,
@@ -362,7 +358,7 @@ impl RequestGuard {
         let upstream = &self.label;
         let circuit = self.circuit.label();
         let (before, after) = {
-            let mut locked = lock(&self.health);
+            let mut locked = self.health.lock();
             let breaker = locked.breaker(self.circuit);
             let before = breaker.level();
             breaker.record(admission, result.clone(), now);

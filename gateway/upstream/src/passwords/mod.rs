@@ -10,11 +10,12 @@ mod google;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::metadata::configuration_watch::Snapshots;
@@ -62,7 +63,7 @@ struct Account {
 
 impl Account {
     fn state(&self) -> PasswordState {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.state.lock().clone()
     }
 }
 
@@ -164,7 +165,7 @@ impl Passwords {
     async fn renew(&self, view: &UpstreamView, account: &Account) {
         let began = self.clock.monotonic();
         let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, self.obtain(view)).await;
-        let mut state = account.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = account.state.lock();
         match renewed.unwrap_or_else(|_| Err(format!("no answer within {RENEWAL_TIMEOUT:?}"))) {
             Ok((login, lifetime)) => {
                 // It must not expire on the way.

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::future::ready;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -16,6 +16,7 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, USER_AGENT};
 use http::{HeaderValue, Version};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
 use reqwest::tls::TlsInfo;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_https::Proxies;
@@ -155,7 +156,7 @@ impl ReqwestExchange {
 
     /// The clients that trust the authorities of an upstream in addition. Created by its first request.
     fn clients_with(&self, ca: Arc<str>, url: &Url) -> Result<Clients, TransportError> {
-        let mut by_ca = self.by_ca.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_ca = self.by_ca.lock();
         let connections = &self.transport.connections;
         let configured = connections.iter().position(|connection| connection.host.is_host_of(url));
         let key = (ca, configured);
@@ -267,8 +268,7 @@ impl ReqwestExchange {
             Some(referred_by) => self.resolver.reach(referred_by, (&url, proxy.is_some())).await?,
         };
         let configured = self.clients(&url);
-        // Poisoning is ignored: no critical section leaves an inconsistent value.
-        let is_kept = || self.kept_origins.lock().unwrap_or_else(PoisonError::into_inner).keeps(&url, Instant::now());
+        let is_kept = || self.kept_origins.lock().keeps(&url, Instant::now());
         let is_kept = configured.is_some() || is_kept();
         let with_ca = ca.map(|ca| self.clients_with(ca, &url)).transpose();
         let with_ca = with_ca.map_err(|error| ExchangeError::Connection(error.to_string()))?;

@@ -84,10 +84,10 @@ impl Control {
             server.bandwidth.set(bandwidth);
         }
         if let Some(switch) = change.redirect {
-            *server.redirect.write().expect("the lock is not poisoned") = switch.redirect();
+            *server.redirect.write() = switch.redirect();
         }
         if let Some(auth) = change.auth {
-            *server.auth.write().expect("the lock is not poisoned") = Arc::new(auth);
+            *server.auth.write() = Arc::new(auth);
         }
         if let Some(rates) = change.rates {
             server.rates.set(rates);
@@ -121,7 +121,7 @@ impl Control {
         let task = spawn_blocking(move || {
             let image = recipe.build(server.untyped_manifests);
             let created = CreatedImage::of(&recipe, &image);
-            let mut repositories = server.repositories.write().expect("the lock is not poisoned");
+            let mut repositories = server.repositories.write();
             repositories.push(&recipe.repository, &recipe.tag, (&image).into());
             created
         });
@@ -133,7 +133,7 @@ impl Control {
         tags: &[crate::registry::Retag],
         remove: &[crate::registry::Removal],
     ) -> Result<(), ChangeError> {
-        let mut repositories = self.server.repositories.write().expect("the lock is not poisoned");
+        let mut repositories = self.server.repositories.write();
         for tag in tags {
             if !repositories.retag(&tag.repository, &tag.tag, &tag.digest) {
                 return Err(ChangeError::unknown(&tag.repository, &tag.digest));

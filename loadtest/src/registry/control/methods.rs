@@ -17,7 +17,7 @@ impl Server {
     /// Puts an image, an index or a bare manifest into a repository and points the tag at it.
     pub fn push(&self, repository: &str, tag: &str, bundle: impl Into<Bundle>) {
         let bundle = bundle.into();
-        self.repositories.write().expect("the lock is not poisoned").push(repository, tag, bundle);
+        self.repositories.write().push(repository, tag, bundle);
     }
 
     /// Points the tag at a manifest that the repository already has.
@@ -26,7 +26,7 @@ impl Server {
     ///
     /// When the repository has no such manifest.
     pub fn retag(&self, repository: &str, tag: &str, digest: &str) {
-        let exists = self.repositories.write().expect("the lock is not poisoned").retag(repository, tag, digest);
+        let exists = self.repositories.write().retag(repository, tag, digest);
         assert!(exists, "{repository} has no manifest {digest}");
     }
 
@@ -36,13 +36,13 @@ impl Server {
     ///
     /// When the repository does not have it.
     pub fn remove(&self, repository: &str, reference: &str) {
-        let exists = self.repositories.write().expect("the lock is not poisoned").remove(repository, reference);
+        let exists = self.repositories.write().remove(repository, reference);
         assert!(exists, "{repository} has no {reference}");
     }
 
     /// Removes all repositories.
     pub fn clear(&self) {
-        *self.repositories.write().expect("the lock is not poisoned") = Repositories::default();
+        *self.repositories.write() = Repositories::default();
     }
 
     /// The counters since the start or the last reset.
@@ -102,7 +102,7 @@ impl Server {
 
     /// Changes whether blobs are answered with a redirect.
     pub fn set_redirect(&self, redirect: Option<Redirect>) {
-        *self.redirect.write().expect("the lock is not poisoned") = redirect;
+        *self.redirect.write() = redirect;
     }
 
     /// Expires all redirect addresses issued so far; they answer 403.
@@ -112,7 +112,7 @@ impl Server {
 
     /// Changes how clients authenticate.
     pub fn set_auth(&self, auth: Auth) {
-        *self.auth.write().expect("the lock is not poisoned") = Arc::new(auth);
+        *self.auth.write() = Arc::new(auth);
     }
 
     /// Revokes all tokens issued so far.

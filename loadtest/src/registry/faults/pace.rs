@@ -1,8 +1,8 @@
 //! How fast bodies are sent.
 
-use std::sync::{Mutex, RwLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until};
 
 use crate::registry::Bandwidth;
@@ -23,7 +23,7 @@ impl Pacer {
     /// Reserves time for this many bytes. Returns when they have left.
     fn reserve(&self, rate: u64, bytes: u64, now: Instant) -> Instant {
         let duration = Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
-        let mut busy_until = self.busy_until.lock().expect("the lock is not poisoned");
+        let mut busy_until = self.busy_until.lock();
         let idle_since = now.checked_sub(CATCH_UP).unwrap_or(now);
         let start = busy_until.map_or(now, |busy| busy.max(idle_since));
         *busy_until.insert(start + duration)
@@ -39,11 +39,11 @@ pub(crate) struct BandwidthLimiter {
 
 impl BandwidthLimiter {
     pub(crate) fn set(&self, bandwidth: Bandwidth) {
-        *self.bandwidth.write().expect("the lock is not poisoned") = bandwidth;
+        *self.bandwidth.write() = bandwidth;
     }
 
     fn bandwidth(&self) -> Bandwidth {
-        *self.bandwidth.read().expect("the lock is not poisoned")
+        *self.bandwidth.read()
     }
 
     /// The most bytes to send at once: at most 1/50 of a second's worth, so that the flow is even.

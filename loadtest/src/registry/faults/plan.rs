@@ -1,7 +1,8 @@
 //! The active faults, and their effect on one request.
 
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::registry::{Effect, Fault, Kind};
 
@@ -120,16 +121,16 @@ impl ActiveFaults {
 
     /// Replaces all faults. Their counts start at zero.
     pub(crate) fn set(&self, faults: Vec<Fault>) {
-        *self.lock() = faults.into_iter().map(|fault| (fault, 0)).collect();
+        *self.faults.lock() = faults.into_iter().map(|fault| (fault, 0)).collect();
     }
 
     pub(crate) fn add(&self, fault: Fault) {
-        self.lock().push((fault, 0));
+        self.faults.lock().push((fault, 0));
     }
 
     /// The faults, each with the number of requests that matched it.
     pub(crate) fn list(&self) -> Vec<(Fault, u64)> {
-        self.lock().clone()
+        self.faults.lock().clone()
     }
 
     #[cfg(test)]
@@ -141,7 +142,7 @@ impl ActiveFaults {
 
     /// Adds the faults that affect this request to the plan, and counts the request.
     pub(crate) fn add_to(&self, plan: &mut Plan, kind: Kind, repository: Option<&str>, reference: Option<&str>) {
-        for (fault, matched) in self.lock().iter_mut() {
+        for (fault, matched) in self.faults.lock().iter_mut() {
             if !fault.matches(kind, repository, reference) {
                 continue;
             }
@@ -150,10 +151,6 @@ impl ActiveFaults {
                 plan.add(&fault.effect);
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(Fault, u64)>> {
-        self.faults.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -1,11 +1,11 @@
 //! The token endpoint, and the tokens it issued.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -49,11 +49,11 @@ pub(crate) struct IssuedTokens {
 impl IssuedTokens {
     /// Revokes all tokens issued so far.
     pub(crate) fn revoke_all(&self) {
-        self.issued.lock().expect("the lock is not poisoned").clear();
+        self.issued.lock().clear();
     }
 
     pub(super) fn verify(&self, token: &str, access: Option<&str>) -> TokenStatus {
-        match self.issued.lock().expect("the lock is not poisoned").get(token) {
+        match self.issued.lock().get(token) {
             None if token.starts_with(TOKEN_PREFIX) => TokenStatus::Expired,
             None => TokenStatus::Foreign,
             Some(issued) if issued.expires <= Instant::now() => TokenStatus::Expired,
@@ -68,7 +68,7 @@ impl IssuedTokens {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let token = format!("{TOKEN_PREFIX}{number}.{:016x}", mix(number.wrapping_add(1)));
         let issued = IssuedToken { caller, access, expires: Instant::now() + lifetime };
-        self.issued.lock().expect("the lock is not poisoned").insert(token.clone(), issued);
+        self.issued.lock().insert(token.clone(), issued);
         token
     }
 }

@@ -1,8 +1,8 @@
 //! The nodes of the group: their names and addresses, the nearest one, and the leader.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_rpc::{Dialer, ProcessRole};
@@ -60,10 +60,6 @@ impl Members {
         &self.names
     }
 
-    fn state(&self) -> MutexGuard<'_, MemberState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn channel(&self, address: &str) -> Result<Channel, MetaError> {
         self.dialer.channel(address, ProcessRole::Node).map_err(|error| MetaError::Unavailable(error.to_string()))
     }
@@ -71,7 +67,7 @@ impl Members {
     /// The addresses of all members; resolves the names again if that is due.
     pub(super) async fn addresses(&self) -> Result<Vec<String>, MetaError> {
         let (addresses, is_due) = {
-            let state = self.state();
+            let state = self.state.lock();
             let is_due = state.looked_up_at.is_none_or(|at| at.elapsed() >= META_REFRESH_EVERY);
             (state.addresses.clone(), is_due)
         };
@@ -83,10 +79,10 @@ impl Members {
 
     /// Resolves all names. The previous addresses of a name stay in use while DNS fails.
     pub(super) async fn resolve_names(&self) -> Result<Vec<String>, MetaError> {
-        let before = self.state().looked_up_at;
+        let before = self.state.lock().looked_up_at;
         let _guard = self.lookup_lock.lock().await;
-        if self.state().looked_up_at != before {
-            return Ok(self.state().addresses.clone());
+        if self.state.lock().looked_up_at != before {
+            return Ok(self.state.lock().addresses.clone());
         }
         let lookups = futures::future::join_all(self.names.iter().map(|name| self.resolve(name))).await;
         let mut addresses = Vec::new();
@@ -97,7 +93,7 @@ impl Members {
                 Err(error) => failed = Some(error),
             }
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.looked_up_at = Some(Instant::now());
         if failed.is_some() {
             addresses.append(&mut state.addresses);
@@ -125,7 +121,7 @@ impl Members {
 
     /// The nearest member; `None` if it is time to call all members again.
     pub(super) fn nearest(&self) -> Option<String> {
-        let state = self.state();
+        let state = self.state.lock();
         let (address, since) = state.nearest.as_ref()?;
         (since.elapsed() < META_REFRESH_EVERY).then(|| address.clone())
     }
@@ -137,7 +133,7 @@ impl Members {
 
     /// Records that `address` answered first, or as the only one.
     pub(super) fn set_nearest(&self, address: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.are_unreachable = false;
         if state.nearest.as_ref().is_none_or(|(nearest, _)| nearest != address) {
             debug!(address, "the nearest node has changed");
@@ -146,12 +142,12 @@ impl Members {
     }
 
     pub(super) fn record_answer(&self) {
-        self.state().are_unreachable = false;
+        self.state.lock().are_unreachable = false;
     }
 
     /// Records that no member answered a whole call.
     pub(super) fn record_unreachable(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.nearest = None;
         if !std::mem::replace(&mut state.are_unreachable, true) {
             warn!(nodes = ?self.names, "no metadata node answers");
@@ -160,7 +156,7 @@ impl Members {
 
     /// Whether no member answered the last call.
     pub(super) fn are_unreachable(&self) -> bool {
-        self.state().are_unreachable
+        self.state.lock().are_unreachable
     }
 
     /// The lock for probing whether any member answers again; `None` if another caller holds it.
@@ -170,21 +166,21 @@ impl Members {
 
     /// How long the slowest of the recent leader calls took.
     pub(super) fn latency(&self) -> Duration {
-        self.state().latency
+        self.state.lock().latency
     }
 
     /// Records how long a member took to answer a leader call. Earlier calls count less with each answer.
     pub(super) fn record_latency(&self, latency: Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.latency = latency.max(state.latency * 7 / 8);
     }
 
     pub(super) fn leader(&self) -> Option<String> {
-        self.state().leader.clone()
+        self.state.lock().leader.clone()
     }
 
     pub(super) fn set_leader(&self, address: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_leaderless = false;
         if state.leader.as_deref() != Some(address) {
             debug!(address, "the leader has changed");
@@ -194,7 +190,7 @@ impl Members {
 
     /// Records that `address` is not the leader, or does not answer.
     pub(super) fn clear_leader(&self, address: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.leader.as_deref() == Some(address) {
             state.leader = None;
         }
@@ -202,7 +198,7 @@ impl Members {
 
     /// Records that `address` timed out on a leader call. Other members are called before it from now on.
     pub(super) fn record_timeout(&self, address: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.timed_out.iter().all(|timed_out| timed_out != address) {
             state.timed_out.push(address.to_owned());
         }
@@ -210,21 +206,21 @@ impl Members {
 
     /// Records that `address` answered a leader call, with any result.
     pub(super) fn clear_timeout(&self, address: &str) {
-        self.state().timed_out.retain(|timed_out| timed_out != address);
+        self.state.lock().timed_out.retain(|timed_out| timed_out != address);
     }
 
     /// Whether `address` timed out on its last leader call.
     pub(super) fn has_timed_out(&self, address: &str) -> bool {
-        self.state().timed_out.iter().any(|timed_out| timed_out == address)
+        self.state.lock().timed_out.iter().any(|timed_out| timed_out == address)
     }
 
     /// Records that a call found no leader until its deadline.
     pub(super) fn record_leaderless(&self) {
-        self.state().is_leaderless = true;
+        self.state.lock().is_leaderless = true;
     }
 
     /// Whether a call found no leader until its deadline, and none has been found since.
     pub(super) fn is_leaderless(&self) -> bool {
-        self.state().is_leaderless
+        self.state.lock().is_leaderless
     }
 }

@@ -25,11 +25,12 @@ pub(crate) mod verifying_writer;
 use std::borrow::Borrow;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ContentAccess;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;
@@ -193,12 +194,12 @@ impl Download {
 
     /// The missing or damaged object that this download replaces.
     pub(super) fn replaces(&self) -> Option<FencingToken> {
-        *self.replaces.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.replaces.lock()
     }
 
     /// Notes that a stored object cannot be read. Returns the object that was noted before.
     pub(super) fn set_replaces(&self, object: FencingToken) -> Option<FencingToken> {
-        self.replaces.lock().unwrap_or_else(PoisonError::into_inner).replace(object)
+        self.replaces.lock().replace(object)
     }
 
     /// Notes that this gateway, or the one that it follows, asks the upstream at `revision`.
@@ -295,23 +296,18 @@ impl Download {
 
     /// Whether a repository of an upstream may read the download.
     pub(super) fn admits(&self, upstream: UpstreamId, repository: &RepositoryName) -> bool {
-        self.target.is_of(upstream, repository) || self.readers().contains(upstream, repository)
+        self.target.is_of(upstream, repository) || self.readers.lock().contains(upstream, repository)
     }
 
     /// Lets another repository read the download. Returns whether the bytes are already recorded: then the caller records
     /// the content access.
     pub(super) fn admit(&self, reader: AdmittedReader) -> bool {
-        self.readers().admit(reader)
+        self.readers.lock().admit(reader)
     }
 
     /// Marks the bytes as recorded. Returns the admitted readers, whose content access is still to be recorded.
     pub(super) fn mark_recorded(&self) -> Vec<AdmittedReader> {
-        self.readers().mark_recorded()
-    }
-
-    fn readers(&self) -> MutexGuard<'_, AdmittedReaders> {
-        // A poisoned lock stays usable: every critical section only inserts.
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock().mark_recorded()
     }
 
     pub(super) fn enter(&self, state: DownloadState) {

@@ -15,13 +15,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::metrics::RegionMetrics;
 use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
@@ -126,11 +127,11 @@ pub(super) enum CopyError {
 
 impl OtherRegion {
     fn is_unavailable(&self, now: Instant) -> bool {
-        self.away_until.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|until| now < until)
+        self.away_until.lock().is_some_and(|until| now < until)
     }
 
     fn leave_alone(&self, until: Instant) {
-        *self.away_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
+        *self.away_until.lock() = Some(until);
     }
 }
 

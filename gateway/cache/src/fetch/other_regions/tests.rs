@@ -44,7 +44,7 @@ impl Far {
     }
 
     fn becomes(&self, mood: Mood) {
-        *self.mood.lock().unwrap() = mood;
+        *self.mood.lock() = mood;
     }
 }
 
@@ -52,7 +52,7 @@ impl Far {
 impl BlobStore for Far {
     async fn get(&self, key: &ObjectKey, _: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.asked.fetch_add(1, Ordering::SeqCst);
-        let mood = *self.mood.lock().unwrap();
+        let mood = *self.mood.lock();
         let bytes = &BYTES[usize::try_from(range.start).unwrap()..usize::try_from(range.end).unwrap()];
         let send = |bytes: &[u8]| futures::stream::iter([Ok(Bytes::copy_from_slice(bytes))]);
         match mood {

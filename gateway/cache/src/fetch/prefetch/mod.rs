@@ -15,9 +15,10 @@
 mod select_blobs;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_access::authorization::Permit;
 use roadstead_base::config::Prefetch;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
@@ -321,18 +322,13 @@ impl Prefetcher {
         }
     }
 
-    fn pauses(&self) -> MutexGuard<'_, HashMap<PrefetchPause, Monotonic>> {
-        // A poisoned lock stays usable: every critical section only inserts or removes.
-        self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn is_paused(&self, cause: PrefetchPause, now: Monotonic) -> bool {
-        self.pauses().get(&cause).is_some_and(|until| now < *until)
+        self.pauses.lock().get(&cause).is_some_and(|until| now < *until)
     }
 
     fn pause(&self, cause: PrefetchPause, pause: Duration) {
         let now = self.clock.monotonic();
-        let mut pauses = self.pauses();
+        let mut pauses = self.pauses.lock();
         pauses.retain(|_, until| now < *until);
         pauses.insert(cause, now.after(pause));
     }

@@ -8,11 +8,12 @@ mod pending_record;
 mod pending_writer;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, ObjectKey};
 use roadstead_proto::cache::lease::{FetchedContent, LeaseKey, TagVerdict};
 use roadstead_proto::clock::Clock;
@@ -248,13 +249,8 @@ impl Recorder {
         }));
     }
 
-    fn refused(&self) -> MutexGuard<'_, VecDeque<UnstoredManifest>> {
-        // A poisoned lock stays usable: every critical section only inserts or removes.
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn store_later(&self, manifest: UnstoredManifest) {
-        let mut refused = self.refused();
+        let mut refused = self.refused.lock();
         refused.push_back(manifest);
         while refused.iter().map(|manifest| manifest.bytes.len()).sum::<usize>() > REFUSED_BYTES_MAX {
             refused.pop_front();
@@ -265,10 +261,10 @@ impl Recorder {
     async fn store_refused(&self) {
         loop {
             tokio::time::sleep(STORE_AGAIN).await;
-            while let Some(manifest) = { self.refused().pop_front() } {
+            while let Some(manifest) = { self.refused.lock().pop_front() } {
                 let held = self.objects.hold(manifest.content.object);
                 if !self.upload(&manifest.content.object, whole(manifest.bytes.clone())).await {
-                    self.refused().push_front(manifest);
+                    self.refused.lock().push_front(manifest);
                     break;
                 }
                 let UnstoredManifest { target, content, tag, .. } = manifest;

@@ -1,9 +1,10 @@
 //! Writes pending records: when the next attempt is made, and which records can never be written.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::cache::object::SizedObject;
 use roadstead_proto::clock::Clock;
@@ -47,14 +48,9 @@ impl PendingWriter {
         Self { metadata, session, clock, records: Mutex::default(), wake: Notify::new() }
     }
 
-    fn queue(&self) -> MutexGuard<'_, VecDeque<PendingRecord>> {
-        // A poisoned lock stays usable: every critical section only inserts or removes.
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a record. Drops the oldest one if the queue is full.
     pub(super) fn push(&self, record: PendingRecord) {
-        let mut queue = self.queue();
+        let mut queue = self.records.lock();
         if queue.len() >= PENDING_MAX {
             queue.pop_front();
         }
@@ -75,25 +71,25 @@ impl PendingWriter {
         }
         // Last attempt before the process ends.
         self.write_pending().await;
-        let left = self.queue().len();
+        let left = self.records.lock().len();
         if left > 0 {
             warn!(left, "pending records are lost with this process: their content will be fetched again");
         }
     }
 
     async fn write_pending(&self) {
-        let pending = self.queue().len();
+        let pending = self.records.lock().len();
         let mut recorded = 0;
         // One attempt each: a record that stays pending goes to the end of the queue.
         for _ in 0..pending {
             if self.session.is_unavailable() {
                 break;
             }
-            let Some(record) = self.queue().pop_front() else { break };
+            let Some(record) = self.records.lock().pop_front() else { break };
             match self.write(&record).await {
                 RecordAttempt::Done => recorded += 1,
                 RecordAttempt::Discarded => {}
-                RecordAttempt::Pending => self.queue().push_back(record),
+                RecordAttempt::Pending => self.records.lock().push_back(record),
             }
         }
         if recorded > 0 {

@@ -6,9 +6,10 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_storage::free_space::FreeSpaceFloor;
 use roadstead_storage::temp_file::TempFileReader;
@@ -42,7 +43,7 @@ impl SpoolFolder {
     pub(crate) fn create(&self, group: GroupId) -> io::Result<UnnamedFile> {
         let file = tempfile::tempfile_in(&self.path)?;
         self.floor.admit(&file, 0)?;
-        let of_group = Arc::clone(self.taken.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_default());
+        let of_group = Arc::clone(self.taken.lock().entry(group).or_default());
         Ok(UnnamedFile { file: Arc::new(file), floor: self.floor, taken: AtomicU64::new(0), of_group })
     }
 }

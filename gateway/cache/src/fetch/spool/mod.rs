@@ -14,10 +14,11 @@ pub(crate) mod file;
 mod window;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
@@ -119,19 +120,14 @@ impl Spool {
         self.stored.get().map(StoredRead::object)
     }
 
-    fn state(&self) -> MutexGuard<'_, SpoolState> {
-        // A poisoned lock stays usable: no critical section panics between two writes of the state.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether all bytes since the first one are still available.
     pub fn has_beginning(&self) -> bool {
-        self.state().has_beginning()
+        self.state.lock().has_beginning()
     }
 
     /// Attaches a reader at the first byte. `None` if the beginning is gone.
     pub fn attach(self: &Arc<Self>) -> Option<SpoolReader> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.has_beginning() {
             return None;
         }
@@ -144,7 +140,7 @@ impl Spool {
     /// Appends bytes, which are readable at once. The writer waits for [`Spool::room`] first, and keeps
     /// [`Spool::unwritten`] bounded.
     pub fn push(&self, bytes: Bytes) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let offset = state.len;
         let length = bytes.len() as u64;
         state.recent.push_back((offset, bytes));
@@ -157,7 +153,7 @@ impl Spool {
     /// The pieces that must be written to a file, starting at the end of the file. `None` if the spool fits in memory
     /// or is unbacked.
     pub fn unwritten(&self) -> Option<Vec<Bytes>> {
-        let state = self.state();
+        let state = self.state.lock();
         let from = state.in_file;
         (state.outgrown && !state.unbacked).then(|| {
             let fresh = state.recent.iter().rev().take_while(|(offset, _)| *offset >= from);
@@ -169,7 +165,7 @@ impl Spool {
 
     /// All bytes, if they fit in memory.
     pub fn in_memory(&self) -> Option<Vec<Bytes>> {
-        let state = self.state();
+        let state = self.state.lock();
         (state.recent_from() == 0).then(|| state.recent.iter().map(|(_, piece)| piece.clone()).collect())
     }
 
@@ -197,7 +193,7 @@ impl Spool {
     /// Notes that the files hold everything before `in_file`, the latest part of it in `file`. Older pieces leave
     /// memory.
     pub fn written(&self, file: Arc<dyn SpoolFile>, in_file: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let from = state.in_file;
         if state.files.last().is_none_or(|(_, last)| !Arc::ptr_eq(last, &file)) {
             state.files.push((from, file));
@@ -208,23 +204,23 @@ impl Spool {
 
     /// Makes the spool unbacked, because no file can be written.
     pub fn unback(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.unbacked = true;
         state.settle();
     }
 
     pub fn readers_without_uploads(&self) -> usize {
-        self.state().readers.values().filter(|reader| !reader.is_upload).count()
+        self.state.lock().readers.values().filter(|reader| !reader.is_upload).count()
     }
 
     /// Whether the spool has readers.
     pub fn is_read(&self) -> bool {
-        !self.state().readers.is_empty()
+        !self.state.lock().readers.is_empty()
     }
 
     /// Whether the spool is unbacked, so that its beginning may be gone.
     pub fn is_unbacked(&self) -> bool {
-        self.state().unbacked
+        self.state.lock().unbacked
     }
 
     /// Waits until an unbacked spool has room for one more piece. If no reader advances for `timeout`, the readers
@@ -238,7 +234,7 @@ impl Spool {
             let mut moved = std::pin::pin!(self.room.notified());
             moved.as_mut().enable();
             {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 if !state.unbacked {
                     return Ok(());
                 }
@@ -252,7 +248,7 @@ impl Spool {
             }
             let begun = Instant::now();
             let stood_still = tokio::time::timeout(timeout, moved).await.is_err();
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if stood_still && state.readers.is_empty() {
                 return Err(SpoolError::Unread);
             }
@@ -263,7 +259,7 @@ impl Spool {
 
     /// Whether the spool has more than the minimum of memory. If not, the writer uses small batches.
     pub fn is_roomy(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         !state.outgrown || state.memory_bytes >= KEPT_BYTES
     }
 
@@ -295,17 +291,17 @@ pub struct SpoolReader {
 impl SpoolReader {
     /// Whether the writer waits for this reader, because no file has the bytes.
     pub fn is_unbacked(&self) -> bool {
-        self.spool.state().unbacked
+        self.spool.state.lock().unbacked
     }
 
     /// Notes that this reader uploads the body to the store.
     pub fn set_upload(&self) {
-        self.spool.state().readers.entry(self.id).and_modify(|reader| reader.is_upload = true);
+        self.spool.state.lock().readers.entry(self.id).and_modify(|reader| reader.is_upload = true);
     }
 
     /// Notes that no bytes before `offset` will be read.
     pub fn skip_to(&self, offset: u64) {
-        self.stand_at(&mut self.spool.state(), offset);
+        self.stand_at(&mut self.spool.state.lock(), offset);
     }
 
     /// Reads at least one byte from `offset` on, and none from `end` on. Requires `offset < end <= len`.
@@ -323,7 +319,7 @@ impl SpoolReader {
 
     async fn read_at_most(&self, most: u64, offset: u64, end: u64) -> Result<Bytes, SpoolError> {
         let (file, end) = {
-            let mut state = self.spool.state();
+            let mut state = self.spool.state.lock();
             if offset >= state.recent_from()
                 && let Some(bytes) = state.slice(offset, end.min(offset + most))
             {
@@ -358,7 +354,7 @@ impl SpoolReader {
 
 impl Drop for SpoolReader {
     fn drop(&mut self) {
-        self.spool.state().readers.remove(&self.id);
+        self.spool.state.lock().readers.remove(&self.id);
         self.spool.room.notify_one();
     }
 }

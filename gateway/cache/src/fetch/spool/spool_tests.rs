@@ -10,7 +10,7 @@ fn space(folder: &tempfile::TempDir, memory: u64) -> SpoolSpace {
 }
 
 async fn read_all(spool: &Arc<Spool>, mut offset: u64) -> Vec<u8> {
-    let end = spool.state().len;
+    let end = spool.state.lock().len;
     let mut all = Vec::new();
     let reader = spool.attach().unwrap();
     while offset < end {
@@ -29,7 +29,7 @@ fn download(spool: &Spool, body: &[u8], piece: usize) {
         spool.push(Bytes::copy_from_slice(piece));
         let Some(pieces) = spool.unwritten() else { continue };
         let file = file.get_or_insert_with(|| spool.unnamed_file().unwrap());
-        let at = spool.state().in_file;
+        let at = spool.state.lock().in_file;
         spool.write(file, &pieces, at).unwrap();
         spool.written(Arc::clone(file) as _, at + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>());
     }
@@ -40,7 +40,7 @@ async fn a_small_one_stays_in_memory() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Arc::new(space(&folder, 1 << 20).spool(GroupId(1)));
     download(&spool, &body(100_000), 8192);
-    assert!(spool.state().files.is_empty());
+    assert!(spool.state.lock().files.is_empty());
     assert_eq!(read_all(&spool, 0).await, body(100_000));
     assert_eq!(read_all(&spool, 99_999).await, body(100_000)[99_999..]);
 }
@@ -52,9 +52,9 @@ async fn a_large_one_goes_to_a_file_without_a_name_and_memory_stays_bounded() {
     let spool = Arc::new(space.spool(GroupId(1)));
     let whole = body(9_000_001);
     download(&spool, &whole, 60_000);
-    assert!(!spool.state().files.is_empty());
+    assert!(!spool.state.lock().files.is_empty());
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
-    let held: usize = spool.state().recent.iter().map(|(_, piece)| piece.len()).sum();
+    let held: usize = spool.state.lock().recent.iter().map(|(_, piece)| piece.len()).sum();
     assert!(held as u64 <= WINDOW_BYTES + 60_000, "{held}");
     assert_eq!(space.memory.available_permits(), 61 * 1024, "the window and the batches are paid for");
     assert_eq!(read_all(&spool, 0).await, whole);
@@ -69,8 +69,8 @@ async fn without_budget_a_small_one_goes_to_a_file() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Arc::new(space(&folder, 0).spool(GroupId(1)));
     download(&spool, &body(1_000), 100);
-    assert!(!spool.state().files.is_empty() && !spool.is_roomy());
-    assert!(spool.state().recent.is_empty(), "memory beyond the budget is not used");
+    assert!(!spool.state.lock().files.is_empty() && !spool.is_roomy());
+    assert!(spool.state.lock().recent.is_empty(), "memory beyond the budget is not used");
     assert_eq!(read_all(&spool, 0).await, body(1_000));
 }
 
@@ -101,8 +101,8 @@ async fn a_second_file_goes_on_where_the_first_takes_no_more() {
         spool.write(&file, &spool.unwritten().unwrap(), third.start as u64).unwrap();
         spool.written(file, third.end as u64);
     }
-    assert_eq!(spool.state().files.len(), 3);
-    assert!(spool.state().recent.is_empty(), "there is no memory for it");
+    assert_eq!(spool.state.lock().files.len(), 3);
+    assert!(spool.state.lock().recent.is_empty(), "there is no memory for it");
     assert_eq!(read_all(&spool, 0).await, whole);
     assert_eq!(read_all(&spool, 99_999).await, whole[99_999..]);
 }
@@ -167,19 +167,19 @@ async fn an_unbacked_one_leaves_a_slow_reader_behind_only_for_others() {
     push(&spool);
     fast.skip_to(400_000);
     // The slow reader advances, but too little, and has already cost the others too much time.
-    spool.state().readers.get_mut(&slow.id).unwrap().cost += LONG;
+    spool.state.lock().readers.get_mut(&slow.id).unwrap().cost += LONG;
     let moves = async {
         tokio::task::yield_now().await;
         slow.skip_to(1);
     };
     tokio::join!(async { spool.room(LONG).await.unwrap() }, moves);
-    assert_eq!(spool.state().readers.len(), 1);
+    assert_eq!(spool.state.lock().readers.len(), 1);
     assert!(matches!(slow.read(0, 1).await, Err(SpoolError::Passed)), "the fast one goes on");
     // A slow reader stays attached if it is the only one.
     let spool = unbacked(&folder);
     let slow = spool.attach().unwrap();
     push(&spool);
-    spool.state().readers.get_mut(&slow.id).unwrap().cost += LONG;
+    spool.state.lock().readers.get_mut(&slow.id).unwrap().cost += LONG;
     let moves = async {
         tokio::task::yield_now().await;
         slow.skip_to(1);
@@ -187,5 +187,5 @@ async fn an_unbacked_one_leaves_a_slow_reader_behind_only_for_others() {
         slow.skip_to(200_000);
     };
     tokio::join!(async { spool.room(LONG).await.unwrap() }, moves);
-    assert_eq!(spool.state().readers.len(), 1);
+    assert_eq!(spool.state.lock().readers.len(), 1);
 }

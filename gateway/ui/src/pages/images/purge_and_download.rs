@@ -1,12 +1,13 @@
 //! Purges and downloads images.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use askama::Template;
 use axum::extract::Path;
 use http::StatusCode;
+use parking_lot::Mutex;
 use roadstead_api::{Image, ImageDetailsQuery, ImagePurgeFields, WarmUpFields, WarmedImage, v1};
 use tokio::sync::Semaphore;
 
@@ -174,7 +175,7 @@ async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: 
 }
 
 fn downloads_of(group: u64) -> Arc<Semaphore> {
-    let mut groups = DOWNLOADS_BY_GROUP.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut groups = DOWNLOADS_BY_GROUP.lock();
     groups.retain(|_, downloads| downloads.strong_count() > 0);
     let downloads = groups
         .get(&group)

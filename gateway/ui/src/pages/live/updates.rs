@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use askama::Template as _;
@@ -14,6 +14,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
+use parking_lot::Mutex;
 use roadstead_api::{Caller, Role, v1};
 use roadstead_gateway::Backend;
 use tokio::time::{Instant, sleep_until};
@@ -109,7 +110,7 @@ impl Updates {
 
     /// `None` if too many streams are open.
     fn join(&self, audience: Audience, caller: &str) -> Option<Arc<Subscription>> {
-        let mut subscriptions = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscriptions = self.subscriptions.lock();
         subscriptions.retain(|subscription| subscription.strong_count() > 0);
         let mut of_role: Vec<_> = subscriptions.iter().filter_map(Weak::upgrade).collect();
         of_role.retain(|other| other.audience.group == audience.group && other.audience.role == audience.role);

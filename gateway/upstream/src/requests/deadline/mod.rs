@@ -2,9 +2,10 @@
 
 pub mod preparation;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_base::http_exchange::ExchangeError;
 use roadstead_base::limits::concurrency::{Requester, Requesters, SourceLimits, SourceSlot};
 use roadstead_proto::configuration::registry::GroupId;
@@ -58,7 +59,7 @@ struct QueuedGuard<'a>(&'a Deadline);
 
 impl Drop for QueuedGuard<'_> {
     fn drop(&mut self) {
-        let mut queued = self.0.queued();
+        let mut queued = self.0.queued.lock();
         queued.past = queued.total(Instant::now());
         queued.since = None;
     }
@@ -81,17 +82,12 @@ impl Deadline {
         self.requesters.initiator()
     }
 
-    fn queued(&self) -> MutexGuard<'_, Waits> {
-        // Poisoning is ignored: each critical section leaves a consistent value.
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A deadline after half of the remaining time, for an upstream that is asked before another one.
     #[must_use]
     pub fn half(&self) -> Self {
         let now = Instant::now();
         let total = self.remaining() / 2;
-        Self { until: now + total, total, delay_before: self.queued().delay(now), ..self.clone() }
+        Self { until: now + total, total, delay_before: self.queued.lock().delay(now), ..self.clone() }
     }
 
     /// A slightly later deadline, for work that contains requests with this one. They then report their own timeouts.
@@ -107,7 +103,7 @@ impl Deadline {
     /// Gives the request its whole time again, as far as all renewals together add at most `most`.
     fn renew(&self, most: Duration) {
         let used = self.total.saturating_sub(self.remaining());
-        let mut waits = self.queued();
+        let mut waits = self.queued.lock();
         waits.extension = most.min(waits.extension + used);
     }
 
@@ -117,23 +113,23 @@ impl Deadline {
     }
 
     fn allowed(&self) -> Duration {
-        self.total + self.queued().extension
+        self.total + self.queued.lock().extension
     }
 
     /// The remaining time; zero after the deadline.
     pub fn remaining(&self) -> Duration {
         let now = Instant::now();
-        (self.until + self.queued().delay(now).saturating_sub(self.delay_before)).saturating_duration_since(now)
+        (self.until + self.queued.lock().delay(now).saturating_sub(self.delay_before)).saturating_duration_since(now)
     }
 
     /// Notes the host whose response is awaited from now on.
     pub(crate) fn waits_for(&self, url: &Url) {
-        self.queued().host = Some(host_of(url));
+        self.queued.lock().host = Some(host_of(url));
     }
 
     /// The host that was asked last.
     pub(crate) fn host(&self) -> Option<String> {
-        self.queued().host.clone()
+        self.queued.lock().host.clone()
     }
 
     /// The fault to report after the deadline.
@@ -183,7 +179,7 @@ impl Deadline {
         take: impl Fn(Requester) -> F,
     ) -> Result<P, UpstreamFault> {
         let left = {
-            let mut queued = self.queued();
+            let mut queued = self.queued.lock();
             queued.since = Some(Instant::now());
             QUEUE_TIMEOUT.saturating_sub(queued.past)
         };

@@ -1,7 +1,8 @@
 //! Records the operations of many clients in one history.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::operation::{Action, History, Operation, Tick};
 
@@ -37,7 +38,7 @@ impl<K: Ord + Clone, V: Clone> Recorder<K, V> {
     }
 
     fn push(&self, key: K, operation: Operation<V>) {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).push(key, operation);
+        self.history.lock().push(key, operation);
     }
 
     /// Call this directly before an operation is sent.
@@ -61,7 +62,7 @@ impl<K: Ord + Clone, V: Clone> Recorder<K, V> {
 
     /// The operations recorded so far.
     pub fn snapshot(&self) -> History<K, V> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.history.lock().clone()
     }
 }
 

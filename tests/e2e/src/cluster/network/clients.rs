@@ -6,7 +6,8 @@
 use std::collections::HashMap;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The registered processes, by process id.
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ pub(crate) const OUTSIDE: &str = "outside";
 impl ClientProcesses {
     /// Registers a process under a name.
     pub(crate) fn register(&self, pid: u32, name: &str) {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         // A name belongs to one process, because an id may be reused after its process has ended.
         names.retain(|_, existing| existing != name);
         names.insert(pid, name.to_owned());
@@ -29,7 +30,7 @@ impl ClientProcesses {
     /// The name of the process that connected from `client` to `server`.
     pub(crate) fn name(&self, client: SocketAddr, server: SocketAddr) -> String {
         let Some(inode) = socket_inode(client, server) else { return OUTSIDE.to_owned() };
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let names = self.names.lock().clone();
         let owner = names.into_iter().find(|(pid, _)| has_socket(*pid, inode));
         owner.map_or_else(|| OUTSIDE.to_owned(), |(_, name)| name)
     }

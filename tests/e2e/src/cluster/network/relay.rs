@@ -6,8 +6,9 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -31,7 +32,7 @@ struct Shared {
 
 impl Shared {
     fn link(&self, from: &str, to: &str) -> watch::Receiver<LinkState> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.entry((from.to_owned(), to.to_owned())).or_default().subscribe()
     }
 
@@ -67,7 +68,7 @@ impl Relays {
         let stop = CancellationToken::new();
         let shared = Arc::clone(&self.shared);
         let name = name.to_owned();
-        self.running.lock().unwrap_or_else(PoisonError::into_inner).push(stop.clone().drop_guard());
+        self.running.lock().push(stop.clone().drop_guard());
         tokio::spawn(async move {
             let mut number = 0;
             while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
@@ -83,13 +84,13 @@ impl Relays {
 
     /// Sets the state of one direction, also for open connections.
     pub(crate) fn set(&self, from: &str, to: &str, link: LinkState) {
-        let mut links = self.shared.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.shared.links.lock();
         links.entry((from.to_owned(), to.to_owned())).or_default().send_replace(link);
     }
 
     /// Resets every direction to its initial state.
     pub(crate) fn remove_faults(&self) {
-        let links = self.shared.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.shared.links.lock();
         links.values().for_each(|link| {
             link.send_replace(LinkState::default());
         });
