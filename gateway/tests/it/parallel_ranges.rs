@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_loadtest::image::{Blob, Image};
-use roadstead_loadtest::registry::{Bandwidth, Config, Effect, Fault, Kind, Redirect};
+use roadstead_loadtest::registry::{Auth, Bandwidth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 
 use crate::support::world::{World, blob, eventually, manifest, pause_time};
 
@@ -70,12 +70,21 @@ async fn takes_ranges(world: &World, seed: u64) -> bool {
 
 #[tokio::test]
 async fn a_request_that_is_refused_beside_ranges_is_repeated_and_pauses_nothing() {
-    for status in [429, 503] {
+    let refusal = |status, kind| Fault::bare_status(status, "busy").on(kind).times(2);
+    let long_wait = [refusal(429, Kind::ManifestGet), Fault::header("retry-after", "60").on(Kind::ManifestGet)];
+    for faults in [
+        vec![refusal(429, Kind::ManifestGet)],
+        vec![refusal(503, Kind::ManifestGet)],
+        vec![refusal(429, Kind::Token)],
+        long_wait.map(|fault| fault.times(1)).into(),
+    ] {
         let (world, layer) = with_slow_connections(4_000_000, None).await;
+        world.upstream().set_auth(Auth::Token(TokenAuth::default()));
+        world.upstream().push("b", "x", &Image::builder(9).layers(&[10]).build());
         let refused = async {
             eventually("ranges are open", async || world.upstream().counters().in_flight(Kind::BlobGet) > 8).await;
-            world.upstream().set_faults([Fault::bare_status(status, "busy").on(Kind::ManifestGet).times(2)]);
-            assert_eq!(world.get(&manifest("a", "x")).await.status, 200);
+            world.upstream().set_faults(faults.clone());
+            assert_eq!(world.get(&manifest("b", "x")).await.status, 200, "{faults:?}");
             world.upstream().reset_counters();
         };
         let path = blob("a", layer.digest());

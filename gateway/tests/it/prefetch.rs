@@ -4,7 +4,7 @@ use reqwest::Method;
 use roadstead_loadtest::content::digest_of;
 use roadstead_loadtest::image::{Image, Manifest};
 use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
+use roadstead_loadtest::registry::{Config, Effect, Fault, Kind, Redirect};
 use serde_json::{Value, json};
 
 use crate::support::world::{World, blob, eventually, manifest, read};
@@ -507,4 +507,17 @@ async fn a_prefetch_gives_its_connection_to_a_request_that_was_refused() {
     world.upstream().release();
     assert_eq!(digest_of(&response.bytes().await.unwrap()), joined);
     assert_eq!([joined, unwanted].map(|layer| world.upstream().counters().blob_gets(layer)), [1, 1]);
+}
+
+#[tokio::test]
+async fn the_first_prefetches_of_an_upstream_give_way_at_the_target_of_its_redirects() {
+    let config = Config { redirect: Some(Redirect::default()), ..Config::default() };
+    let world = World::with(vec![config], |_| {}).await.prefetching(4).await;
+    let other = pushed(&world, "b", 2, &[1000]);
+    pushed(&world, "a", 1, &[1000]);
+    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::CdnGet)]);
+    pull_manifest(&world, "a", "x").await;
+    world.upstream().wait_for(|counters| counters.in_flight(Kind::CdnGet) == 2).await;
+    world.upstream().set_faults([Fault::bare_status(429, "too many connections").on(Kind::CdnGet).times(1)]);
+    assert_eq!(world.get(&blob("b", other.layers()[0].digest())).await.status, 200);
 }

@@ -34,20 +34,25 @@ use crate::error::UpstreamFault;
 use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
 use crate::passwords::Passwords;
+use crate::requests::classify_response::retry_after;
 use crate::requests::concurrency_limits::request_slots;
 use crate::requests::deadline::Deadline;
 use crate::requests::named_host;
 use crate::requests::statistics::{RequestCounter, StatisticsSink};
 
-/// How long a source gets no ranges after it has ignored or refused one, or has damaged a layer.
+/// How long a source gets no ranges after it has ignored or refused one, or has damaged a layer; and a busy host fewer.
 pub(super) const RANGES_PAUSE: Duration = Duration::from_secs(10 * 60);
 
-/// How long a host gets fewer speed-ups after a 429. Its limit is configured, unlike the load that causes a 503.
-pub(super) const LIMIT_REMEMBERED_FOR: Duration = Duration::from_secs(24 * 3600);
+/// How long a request that was refused beside speed-ups waits for their connections to close. It doubles.
+const FIRST_PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(100);
+const REFUSALS_MAX: u32 = 5;
+/// The only pause if the refusal has `Retry-After`. If the next one has it too, the speed-ups were not the cause.
+const PAUSE_BEFORE_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) type ChallengeKey = (UpstreamId, SourceId, RepositoryName);
 
 /// One request in a chain of redirects. The fields are those of [`HttpRequest`].
+#[derive(Clone)]
 pub(super) struct Hop<'a> {
     pub(super) method: Method,
     pub(super) url: &'a Url,
@@ -272,13 +277,33 @@ impl UpstreamClient {
         self.hosts.get_or_default(&self.blob_origins.get(&view.source).unwrap_or_else(own)).speed_up()
     }
 
-    /// Withdraws the speed-ups at the host of `url` if `status` says that it is busy. Returns whether they may be the cause.
-    pub(super) fn give_way(&self, url: &Url, status: StatusCode) -> bool {
-        match status {
-            StatusCode::TOO_MANY_REQUESTS => self.host(url).give_way(LIMIT_REMEMBERED_FOR),
-            StatusCode::SERVICE_UNAVAILABLE => self.host(url).give_way(RANGES_PAUSE),
-            _ => false,
+    /// Withdraws the speed-ups at the host of `url` if `fault` says that it is busy. If they may be the cause, waits until the
+    /// request is worth repeating, and returns `true`. It has been repeated `repeats` times.
+    pub(super) async fn gives_way(
+        &self,
+        view: &UpstreamView,
+        url: &Url,
+        fault: &UpstreamFault,
+        repeats: u32,
+        deadline: &Deadline,
+    ) -> bool {
+        if !matches!(
+            fault,
+            UpstreamFault::RateLimited { .. } | UpstreamFault::Status { status: StatusCode::SERVICE_UNAVAILABLE, .. }
+        ) {
+            return false;
         }
+        // The first prefetches count at the registry, because the target of its redirects is not known yet.
+        let hosts = [url, &view.upstream.settings.url.api("")].map(|url| self.host(url).give_way(RANGES_PAUSE));
+        let (pause, most) = match fault.retry_after() {
+            Some(_) => (PAUSE_BEFORE_RETRY_AFTER, 1),
+            None => (FIRST_PAUSE_AFTER_REFUSAL * 2u32.pow(repeats), REFUSALS_MAX),
+        };
+        let is_repeated = hosts.contains(&true) && repeats < most && pause < deadline.remaining() / 2;
+        if is_repeated {
+            tokio::time::sleep(pause).await;
+        }
+        is_repeated
     }
 
     pub fn passwords(&self) -> &Arc<Passwords> {
@@ -289,8 +314,27 @@ impl UpstreamClient {
         &self.metrics
     }
 
-    /// Sends one HTTP request when it is its turn.
+    /// Sends an HTTP request, and repeats it if the gateway's own ranges or prefetches may have caused its refusal.
     pub(super) async fn send(
+        &self,
+        view: &UpstreamView,
+        hop: Hop<'_>,
+        authorization: Option<&Authorization>,
+        deadline: &Deadline,
+    ) -> Result<HttpResponse, UpstreamFault> {
+        let mut repeats = 0;
+        loop {
+            let response = self.send_once(view, hop.clone(), authorization, deadline).await?;
+            let fault = UpstreamFault::of_status(response.status, retry_after(&response.headers, self.clock.now()));
+            if !self.gives_way(view, hop.url, &fault, repeats, deadline).await {
+                return Ok(response);
+            }
+            repeats += 1;
+        }
+    }
+
+    /// Sends one HTTP request when it is its turn.
+    pub(super) async fn send_once(
         &self,
         view: &UpstreamView,
         Hop { method, url, mut headers, bulk, referred_by }: Hop<'_>,

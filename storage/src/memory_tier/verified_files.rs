@@ -12,7 +12,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,6 +33,8 @@ use crate::memory_use::buffer_pool::Pool;
 const FILES_MAX: usize = 10_000;
 /// Bounds what these checks miss, such as damaged pages that another program has loaded from the disk.
 const VERIFIED_FOR: Duration = Duration::from_secs(10 * 60);
+/// From statfs(2).
+const TMPFS_MAGIC: u32 = 0x0102_1994;
 /// The clock of a file system is coarse: a second change within this time may get the same time of change.
 const CLOCK_TICK: Duration = Duration::from_millis(50);
 
@@ -125,22 +127,29 @@ impl VerifiedFiles {
         let path = verified.path.clone();
         // The file may have been replaced by a link or a pipe.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let opened = timeout(SLOW_READ, offload(move || rustix::fs::open(path, flags, Mode::empty()))).await;
-        let Ok(Ok(Ok(file))) = opened else {
+        let open = move || {
+            rustix::fs::open(path, flags, Mode::empty()).and_then(|file| Ok((rustix::fs::fstatfs(&file)?, file)))
+        };
+        let Ok(Ok(Ok((file_system, file)))) = timeout(SLOW_READ, offload(open)).await else {
             self.files.remove(&key);
             return None;
         };
-        Some(OpenFile { key, file: file.into(), verified })
+        Some(OpenFile { key, file: file.into(), has_disk: file_system.f_type as u32 != TMPFS_MAGIC, verified })
     }
 
     /// Reads one whole block. `None` unless it was verified and is unchanged. Never waits for the disk.
-    pub(crate) fn read(&self, OpenFile { key, file, verified }: &OpenFile, range: Range<u64>) -> Option<Bytes> {
+    pub(crate) fn read(
+        &self,
+        OpenFile { key, file, has_disk, verified }: &OpenFile,
+        range: Range<u64>,
+    ) -> Option<Bytes> {
         if !verified.has(range.start) {
             return None;
         }
         let mut block = self.pool.take_filled((range.end - range.start) as usize);
-        let is_read = read_cached(file, &mut block, range.start).is_ok_and(|read| read == block.len());
-        if !is_read || Version::of(file) != Some(verified.version) {
+        let read =
+            if *has_disk { read_cached(file, &mut block, range.start) } else { file.read_at(&mut block, range.start) };
+        if read.ok() != Some(block.len()) || Version::of(file) != Some(verified.version) {
             // Other readers have the entry too, and this read has made the kernel load the missing pages.
             verified.blocks.iter().for_each(|block| block.store(false, Ordering::Relaxed));
             self.files.remove(key);
@@ -154,18 +163,14 @@ impl VerifiedFiles {
 pub(crate) struct OpenFile {
     key: (ObjectKey, u64),
     file: File,
+    has_disk: bool,
     verified: Arc<VerifiedFile>,
 }
 
 /// Reads from the page cache only. overlayfs refuses this. So does NFS, whose times of change may be out of date anyway.
 #[cfg(target_os = "linux")]
 fn read_cached(file: &File, block: &mut [u8], at: u64) -> io::Result<usize> {
-    const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
-    match rustix::io::preadv2(file, &mut [io::IoSliceMut::new(block)], at, rustix::io::ReadWriteFlags::NOWAIT) {
-        // It has no disk to wait for.
-        Err(_) if rustix::fs::fstatfs(file)?.f_type == TMPFS_MAGIC => Ok(rustix::io::pread(file, block, at)?),
-        read => Ok(read?),
-    }
+    Ok(rustix::io::preadv2(file, &mut [io::IoSliceMut::new(block)], at, rustix::io::ReadWriteFlags::NOWAIT)?)
 }
 
 #[cfg(not(target_os = "linux"))]

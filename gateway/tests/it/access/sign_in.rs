@@ -160,6 +160,17 @@ async fn a_token_that_is_refused_at_its_first_use_is_replaced_once() {
 }
 
 #[tokio::test]
+async fn a_repository_that_forbids_the_token_service_of_another_one_is_asked_for_its_own() {
+    let world = with_tokens().await;
+    let image = Image::builder(21).layers(&[10]).build();
+    for repository in ["a", "b"] {
+        world.upstream().push(repository, "x", &image);
+        assert_eq!(world.get(&manifest(repository, "x")).await.status, 200);
+        world.upstream().set_faults([Fault::status(403, "DENIED").on(Kind::ManifestGet).times(1)]);
+    }
+}
+
+#[tokio::test]
 async fn a_moved_token_endpoint_is_found_again() {
     let world = with_tokens().await;
     for (seed, tag) in [(23, "x"), (24, "y")] {

@@ -65,7 +65,7 @@ fn weight(key: &TokenKey, header: &HeaderValue) -> u32 {
 #[derive(Clone)]
 pub(crate) struct Authorization {
     pub(crate) header: HeaderValue,
-    pub(super) answers: SentChallenge,
+    pub(crate) answers: SentChallenge,
     /// When the token was issued, if it is from the cache.
     pub(super) cached_at: Option<Monotonic>,
 }

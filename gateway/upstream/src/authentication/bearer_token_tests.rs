@@ -106,7 +106,7 @@ fn tokens(exchange: &Arc<Redirecting>) -> (Arc<UpstreamTokens>, Arc<SourceLimits
 
 fn challenge_of(server: ReferredBy) -> SentChallenge {
     let challenge = Challenge::Bearer { realm: "https://a.example/".into(), service: None, scope: None, error: None };
-    SentChallenge { challenge, server, is_own: true, is_hidden: false, scope: String::new() }
+    SentChallenge { challenge, server, is_own: true, is_hidden: false, is_borrowed: false, scope: String::new() }
 }
 
 #[tokio::test(start_paused = true)]

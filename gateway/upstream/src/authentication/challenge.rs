@@ -65,6 +65,8 @@ pub(crate) struct SentChallenge {
     pub(crate) is_own: bool,
     /// Whether only `/v2/` sent it. Such a registry answers an invalid sign-in as if the repository did not exist.
     pub(super) is_hidden: bool,
+    /// Whether it was sent for another repository.
+    pub(crate) is_borrowed: bool,
     /// The scopes that answer it, separated by spaces.
     pub(super) scope: String,
 }

@@ -52,7 +52,7 @@ impl SignIn<'_> {
     pub(crate) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
         let of_another = || {
             let last = self.client.anonymous_challenges.get(&self.source_key())?;
-            Some(SentChallenge { scope: self.pull_scope(), ..last })
+            Some(SentChallenge { scope: self.pull_scope(), is_borrowed: true, ..last })
         };
         let Some(challenge) = self.client.challenges.get(&self.key()).or_else(of_another) else { return Ok(None) };
         match self.by_challenge(&challenge, None).await {
@@ -74,7 +74,19 @@ impl SignIn<'_> {
     ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
         let challenges = &self.client.challenges;
         let key = self.key();
-        let answer = self.client.tokens.answer(self.view, challenge, &challenge.scope, refused, self.deadline).await;
+        let Self { client, view, deadline, .. } = *self;
+        let mut repeats = 0;
+        let answer = loop {
+            let answer = client.tokens.answer(view, challenge, &challenge.scope, refused, deadline).await;
+            if let (Err(fault), Challenge::Bearer { realm, .. }) = (&answer, &challenge.challenge)
+                && let Ok(realm) = realm.parse()
+                && client.gives_way(view, &realm, fault, repeats, deadline).await
+            {
+                repeats += 1;
+            } else {
+                break answer;
+            }
+        };
         match &answer {
             _ if !challenge.is_own => {}
             Ok(UpstreamAnswer::Here(_)) if challenges.get(&key).as_ref() == Some(challenge) => {}
@@ -85,12 +97,14 @@ impl SignIn<'_> {
                 }
             }
             Err(UpstreamFault::Paused { .. } | UpstreamFault::QueueFull) => {}
-            _ => {
-                challenges.remove(&key);
-                self.client.anonymous_challenges.remove(&self.source_key());
-            }
+            _ => self.forget_challenge(),
         }
         answer
+    }
+
+    pub(crate) fn forget_challenge(&self) {
+        self.client.challenges.remove(&self.key());
+        self.client.anonymous_challenges.remove(&self.source_key());
     }
 
     /// The challenge to answer before the request is repeated. `None` if the response is final.
@@ -114,7 +128,14 @@ impl SignIn<'_> {
             Some(challenge)
                 if sign_ins == 0 || is_outdated || challenge.is_invalid_token() || asks_for_more(&challenge) =>
             {
-                Some(SentChallenge { scope: scope(&challenge), challenge, server, is_own, is_hidden: false })
+                Some(SentChallenge {
+                    scope: scope(&challenge),
+                    challenge,
+                    server,
+                    is_own,
+                    is_hidden: false,
+                    is_borrowed: false,
+                })
             }
             // Registries that hide private repositories from anonymous clients send a challenge only at `/v2/`.
             None if sent.is_none() && is_own && self.has_credentials() && is_refusal(response.status) => {
@@ -211,6 +232,7 @@ pub(crate) async fn ping(
                 server,
                 is_own,
                 is_hidden: true,
+                is_borrowed: false,
                 scope: String::new(),
             }));
         }

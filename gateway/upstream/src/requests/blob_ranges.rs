@@ -21,12 +21,15 @@ use super::blob_requests::parse_content_range;
 use super::deadline::Deadline;
 use super::headers::header;
 use super::send::{FinalHop, Purpose, UpstreamRequest};
-use crate::client::{Hop, LIMIT_REMEMBERED_FOR, RANGES_PAUSE, UpstreamClient};
+use crate::client::{Hop, RANGES_PAUSE, UpstreamClient};
 use crate::error::UpstreamAnswer;
 use crate::health::by_source::Circuit;
 
 /// The label of these requests in metrics.
 const KIND: &str = "blob_range";
+
+/// How long the registry itself gets fewer ranges after it has refused one with 429. Its limit is configured, and will not go away.
+const LIMIT_REMEMBERED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The ranges of a blob at the server that sends it: the target of the registry's redirect, if there is one.
 pub struct BlobRanges {
@@ -67,7 +70,7 @@ impl RangeSource<ExchangeError> for BlobRanges {
             referred_by: at.chain.referred_by,
         };
         let deadline = Deadline::of(&self.requesters, self.timeout);
-        let sent = Box::pin(client.send(view, hop, at.authorization.as_ref(), &deadline));
+        let sent = Box::pin(client.send_once(view, hop, at.authorization.as_ref(), &deadline));
         let response = match self.passed_clusters.clone() {
             Some(clusters) => passed_through(clusters, sent).await,
             None => sent.await,
@@ -80,15 +83,17 @@ impl RangeSource<ExchangeError> for BlobRanges {
             client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
         if !is_range(&response, &range, self.size) {
-            client.give_way(&at.chain.url, response.status);
             match response.status {
-                // The registry limits its requests, and not its connections. Any ranges would use up that limit again.
-                StatusCode::TOO_MANY_REQUESTS
-                    if self.is_at_registry() && response.headers.contains_key(RETRY_AFTER) =>
-                {
-                    client.avoid_ranges(view, LIMIT_REMEMBERED_FOR);
+                StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => {
+                    self.host().give_way(LIMIT_REMEMBERED_FOR);
+                    // It limits its requests, and not its connections. Any ranges would use up that limit again.
+                    if response.headers.contains_key(RETRY_AFTER) {
+                        client.avoid_ranges(view, LIMIT_REMEMBERED_FOR);
+                    }
                 }
-                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {}
+                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                    self.host().give_way(RANGES_PAUSE);
+                }
                 status if status.is_success() || !self.has_worked.load(Ordering::Relaxed) => {
                     client.avoid_ranges(view, RANGES_PAUSE);
                 }

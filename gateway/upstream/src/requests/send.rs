@@ -20,7 +20,7 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
 
-use super::classify_response::{StatusResponse, check_content, is_broken_link, retry_after, web_page};
+use super::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
 use super::deadline::Deadline;
 use super::deadline::preparation::Preparation;
 use super::named_host::host_of;
@@ -35,10 +35,6 @@ use crate::health::by_source::Circuit;
 
 /// How long the request for a blob keeps its slot, if the password has just been accepted.
 const ACCEPTED_PASSWORD_WAIT: Duration = Duration::from_millis(250);
-
-/// How long a request that was refused beside speed-ups waits for their connections to close. It doubles.
-const FIRST_PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(100);
-const REFUSALS_MAX: u32 = 5;
 
 type RequestResult = Result<UpstreamAnswer<HttpResponse>, UpstreamFault>;
 
@@ -213,15 +209,11 @@ impl<'a> UpstreamRequest<'a> {
             method: self.method.clone(),
             chain: RedirectChain::new(url, None),
             sign_ins: 0,
-            refusals: 0,
         };
         loop {
             let (response, password_slot) = next.send().await?;
             let status = response.status;
-            if let Some(pause) = next.pause_for_speed_ups(&response) {
-                drop((response, password_slot));
-                tokio::time::sleep(pause).await;
-            } else if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
+            if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
                 next.accepted(&response)?;
                 // Signed URLs do not accept HEAD.
                 if !is_redirect(status) || self.is_head_probe() {
@@ -253,8 +245,6 @@ struct NextRequest<'a> {
     authorization: Option<Authorization>,
     /// Challenges of the current origin that were answered.
     sign_ins: usize,
-    /// Refusals that the gateway's own speed-ups may have caused.
-    refusals: u32,
 }
 
 impl NextRequest<'_> {
@@ -272,18 +262,6 @@ impl NextRequest<'_> {
         let SignIn { client, view, .. } = self.sign_in;
         let is_elsewhere = |origin| origin != Origin::of(&self.chain.url);
         self.is_own() && client.blob_origins.get(&view.source).is_some_and(is_elsewhere)
-    }
-
-    /// If the gateway's own ranges or prefetches may have caused a refusal, ends them. Returns when to repeat the request.
-    fn pause_for_speed_ups(&mut self, response: &HttpResponse) -> Option<Duration> {
-        let SignIn { client, deadline, .. } = self.sign_in;
-        if !client.give_way(&self.chain.url, response.status) || self.refusals == REFUSALS_MAX {
-            return None;
-        }
-        let pause = retry_after(&response.headers, client.clock.now()).unwrap_or_default();
-        let pause = pause.max(FIRST_PAUSE_AFTER_REFUSAL * 2u32.pow(self.refusals));
-        self.refusals += 1;
-        Some(pause).filter(|pause| *pause < deadline.remaining() / 2)
     }
 
     /// Also returns the slot in which a password was sent. It is kept until the response is understood.
@@ -405,6 +383,14 @@ impl NextRequest<'_> {
                 }
                 UpstreamAnswer::NotHere(miss) => Ok(Some(miss)),
             };
+        }
+
+        // Each repository may have its own token service.
+        if response.status == StatusCode::FORBIDDEN && sent.is_some_and(|sent| sent.answers.is_borrowed) {
+            self.sign_in.forget_challenge();
+            self.authorization = None;
+            self.sign_ins = 0;
+            return Ok(None);
         }
 
         // Like docker, repeat a HEAD as GET before it counts as "not here". Some proxies answer only GET for what they have not cached.
