@@ -41,7 +41,6 @@ use tracing::debug;
 use crate::adoption::tag_lists::TagLists;
 use crate::image_listing::ImageListing;
 use crate::report_cache::ReportCache;
-use crate::v4::file_sha1::FileSha1s;
 
 /// All services of the management API. A handler gets only the common ones and those of its subject.
 pub struct Services {
@@ -76,7 +75,6 @@ pub struct SettingsServices {
     pub failures: Arc<ClusterFailures>,
     /// The registry for pulls without a prefix.
     pub mirror_registry: Option<RegistryId>,
-    pub file_sha1s: FileSha1s,
 }
 
 /// For the handlers of tokens, keys and identity providers.

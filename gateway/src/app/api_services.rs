@@ -8,7 +8,6 @@ use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_api_server::adoption::tag_lists::TagLists;
 use roadstead_api_server::report_cache::ReportCache;
 use roadstead_api_server::services as api;
-use roadstead_api_server::v4::file_sha1::FileSha1s;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_proto::limits;
 
@@ -31,7 +30,7 @@ const WARM_UPS_OF_A_GROUP_MAX: usize = 8;
 
 pub(super) fn api_services(services: &Services) -> api::Services {
     let config = &services.config;
-    let FetchServices { session, snapshots, clock, client, objects, store, .. } = services.fetch.clone();
+    let FetchServices { session, snapshots, clock, client, objects, .. } = services.fetch.clone();
     let usage_reports = ConcurrencyLimits::new(USAGE_REPORTS_MAX, USAGE_REPORTS_OF_A_GROUP_MAX);
     let storage_counts = ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX);
     api::Services {
@@ -65,7 +64,6 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             ),
             failures: Arc::clone(&services.failures),
             mirror_registry: config.mirror_registry,
-            file_sha1s: FileSha1s::new(Arc::clone(&services.meta), store, config.region.clone()),
         }),
         access: Arc::new(api::AccessServices {
             keyring: Arc::clone(&services.keyring),

@@ -30,10 +30,7 @@ async fn list(call: SettingsCall, CacheEntryQuery { search, reserved }: CacheEnt
     };
     let found = call.common.entries(&query).await?;
     let extent = ListExtent { has_next: found.has_next, total: found.total };
-    let sha1s = call.services.file_sha1s.of(&found.entries).await;
-    let entries = found.entries.iter();
-    let entries: Vec<_> =
-        entries.map(|entry| CacheEntry::new(upstream.group, entry, sha1s.get(&entry.digest).copied())).collect();
+    let entries: Vec<_> = found.entries.iter().map(|entry| CacheEntry::new(upstream.group, entry)).collect();
     call.paged(page, &entries, extent)
 }
 

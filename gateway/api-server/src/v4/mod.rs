@@ -3,7 +3,6 @@
 mod cache_entries;
 mod cleanup_policies;
 mod connection_test;
-pub mod file_sha1;
 mod links;
 pub(crate) mod registries;
 mod upstream_credentials;

@@ -1,6 +1,6 @@
 //! The space of the store: how much is in use, and what may still be stored.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,15 +1,11 @@
 //! Endpoints C1 and C2: cached entries.
 
-use std::sync::Arc;
-
 use roadstead_loadtest::image::Image;
 use roadstead_proto::image::digest::encode_hex;
-use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
-use roadstead_storage::testing::gate::Gate;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, is_time, v4};
-use crate::support::world::{StoreKind, World, blob, eventually, manifest};
+use crate::support::world::{blob, manifest};
 
 const ENTRIES: &str = "upstreams/1/cache_entries";
 
@@ -89,23 +85,10 @@ fn sha1(bytes: &[u8]) -> Value {
 }
 
 #[tokio::test]
-async fn the_sha1_of_a_blob_is_computed_when_it_is_listed() {
-    let store = FaultyStore::in_memory();
-    let mut world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
-    let office = ManagementWorld::over(world).await;
+async fn only_a_manifest_has_a_sha1() {
+    let office = ManagementWorld::open().await;
     let image = office.pulled("team/app", 1).await;
-    let layer = image.blobs().last().unwrap();
-    let expected = sha1(&office.world.get(&blob("team/app", layer.digest())).await.body);
-    // The memory tier is empty after the restart, and the bucket does not answer.
-    world = office.world;
-    world.restart().await;
-    let office = ManagementWorld { world };
-    let gate = Gate::default();
-    store.fail_at(Op::Get, &layer.digest().replace("sha256:", ""), When::Always, FaultKind::Held(gate.clone()));
-    let of_blob = async || office.entries("?search=/blobs/").await[0]["file_sha1"].clone();
-    assert_eq!(of_blob().await, Value::Null, "the list does not wait for it for long");
-    gate.open();
-    eventually("the checksum was computed in the background", async || of_blob().await == expected).await;
+    assert_eq!(office.entries("?search=/blobs/").await[0]["file_sha1"], Value::Null);
     let manifests = office.entries("?search=/manifests/1").await;
     assert_eq!(manifests[0]["file_sha1"], sha1(image.manifest().bytes()));
 }

@@ -21,8 +21,7 @@ pub struct CacheEntry {
     pub upstream_checked_at: Time,
     /// Always null.
     pub file_md5: Option<String>,
-    /// SHA-1 of the content; null if it is not stored in this region. For a blob it is computed after the first listing, and null
-    /// until then.
+    /// SHA-1 of a manifest; null for a blob, and if it is not stored in this region.
     pub file_sha1: Option<String>,
     /// Size in bytes; 0 for a tag whose manifest was deleted.
     pub size: u64,
@@ -54,11 +53,10 @@ pub struct CacheEntryQuery {
 }
 
 impl CacheEntry {
-    /// `computed_sha1` is for content whose SHA-1 the metadata does not have.
-    pub fn new(group: GroupId, cached: &CachedEntry, computed_sha1: Option<[u8; 20]>) -> Self {
+    pub fn new(group: GroupId, cached: &CachedEntry) -> Self {
         let CachedEntry { entry, content, usage, .. } = cached;
         let content = content.as_ref();
-        let sha1 = content.and_then(|content| content.sha1.or(computed_sha1));
+        let sha1 = content.and_then(|content| content.sha1);
         Self {
             id: entry_id(entry),
             group_id: group.0,

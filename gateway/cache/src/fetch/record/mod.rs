@@ -105,8 +105,7 @@ impl Recorder {
             size,
             media_type: MediaType::octet_stream(),
             kind: ContentKind::Blob,
-            // A second hash would cost as much as all other processing of a byte. Code that displays the SHA-1 computes
-            // it from the stored object.
+            // A second hash would cost as much as all other processing of a byte.
             sha1: None,
             children: Vec::new(),
             unreadable: None,
