@@ -35,6 +35,11 @@ pub trait RangeSource<E>: Send + Sync {
     fn allows_parallel(&self) -> bool {
         true
     }
+
+    /// How many clients get the bytes as they arrive.
+    fn readers(&self) -> usize {
+        1
+    }
 }
 
 /// The read of one range, as its task and its reader see it.

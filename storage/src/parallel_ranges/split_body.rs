@@ -36,6 +36,8 @@ const RANGES_OF_A_HOST: u64 = 64;
 /// to speed up, or [`LONG_WAIT`].
 const RAMPS_OF_THE_REST: u32 = 15;
 const LONG_WAIT: Duration = Duration::from_secs(4);
+/// If the clients of a download get so many units a second together, the gateway is their limit, and not the source.
+const SENT_UNITS_MAX: f64 = 1024.0;
 /// A reader that has not had to wait for this long gets only the next range in advance.
 const SLOW_READER_AFTER: Duration = Duration::from_secs(2);
 /// Requests for one range, besides one if it lags.
@@ -186,9 +188,10 @@ impl<E: Send + 'static> SplitBody<E> {
     fn consider_ranges(&mut self, plateau: Plateau) {
         let bytes_in = |time: Duration| (plateau.speeds.own * time.as_secs_f64()) as u64;
         let rest = self.rest.end.saturating_sub(self.rest.start);
-        if rest < (SHORTEST_REST * self.unit).max(bytes_in(LONG_WAIT.min(RAMPS_OF_THE_REST * plateau.ramp)))
-            || !self.source.allows_parallel()
-        {
+        let is_short =
+            rest < (SHORTEST_REST * self.unit).max(bytes_in(LONG_WAIT.min(RAMPS_OF_THE_REST * plateau.ramp)));
+        let sent_units = self.source.readers() as f64 * plateau.speeds.own / self.unit as f64;
+        if is_short || sent_units > SENT_UNITS_MAX || !self.source.allows_parallel() {
             return;
         }
         if self.host.gains(plateau.speeds).is_none() {

@@ -42,6 +42,7 @@ struct Source {
     /// Each open response has a clone.
     open: Arc<()>,
     most_open: Mutex<usize>,
+    readers: usize,
     host: Arc<Host>,
     ranges: Arc<ParallelRanges>,
 }
@@ -57,6 +58,7 @@ impl Default for Source {
             requests: Mutex::default(),
             open: Arc::default(),
             most_open: Mutex::default(),
+            readers: 1,
             host: Arc::default(),
             ranges: Arc::new(ParallelRanges::new(UNIT)),
         }
@@ -120,6 +122,10 @@ impl Source {
 
 #[async_trait]
 impl RangeSource<()> for Source {
+    fn readers(&self) -> usize {
+        self.readers
+    }
+
     async fn open(&self, range: Range<u64>) -> Result<ByteStream<()>, ()> {
         let answer = (self.answer)(self.requests().len());
         self.requests.lock().unwrap().push(range.clone());
@@ -208,6 +214,13 @@ async fn a_short_rest_stays_on_its_connection_also_where_ranges_help() {
     let short = source.ranges.split(source.body(0..14 * UNIT), 0..14 * UNIT, &source.host, Arc::clone(&source) as _);
     short.count().await;
     assert_eq!(source.requests().len(), requests);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_download_whose_many_readers_keep_the_gateway_busy_gets_no_ranges() {
+    let source = Arc::new(Source { readers: 200, ..Source::default() });
+    source.read().await;
+    assert_eq!(source.requests(), []);
 }
 
 #[tokio::test(start_paused = true)]

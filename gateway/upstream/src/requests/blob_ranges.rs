@@ -36,6 +36,8 @@ pub struct BlobRanges {
     pub client: Arc<UpstreamClient>,
     pub view: Arc<UpstreamView>,
     pub requesters: Requesters,
+    /// Counts the readers of the download.
+    pub readers: Box<dyn Fn() -> usize + Send + Sync>,
     /// Those of the download: ranges are requested by tasks of their own.
     pub passed_clusters: Option<PassedClusters>,
     /// For the headers of each response.
@@ -109,6 +111,10 @@ impl RangeSource<ExchangeError> for BlobRanges {
         count("here");
         client.counter(view, &self.requesters.initiator()).count_body(&mut response, Duration::ZERO);
         Ok(response.body)
+    }
+
+    fn readers(&self) -> usize {
+        (self.readers)()
     }
 
     fn allows_parallel(&self) -> bool {

@@ -95,10 +95,12 @@ impl UpstreamDownload<'_> {
     /// Lets a body continue by several connections if that helps.
     fn split(&self, mut body: BlobBody) -> BlobBody {
         if let (Some(ranges), Some(at), Some(size)) = (self.ranges, body.ranges_at.take(), body.size) {
+            let spool = Arc::clone(self.download.spool());
             let source = BlobRanges {
                 client: Arc::clone(self.client),
                 view: Arc::clone(&self.download.target().view),
                 requesters: self.download.requesters().clone(),
+                readers: Box::new(move || spool.readers_without_uploads()),
                 passed_clusters: passed_clusters(),
                 timeout: self.timeouts.answer,
                 at,
