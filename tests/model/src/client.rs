@@ -57,7 +57,7 @@ pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, 
             first_images.entry(name).or_insert(image);
             match client.habit {
                 Habit::Pull | Habit::PullByDigest => session.pull_platform(random, &question, image).await,
-                Habit::PullKeepingLayers => session.pull_missing(random, &question, image, &mut kept_blobs).await,
+                Habit::PullKeepingLayers => session.pull_missing(&question, image, &mut kept_blobs).await,
                 _ => {}
             }
         }
@@ -76,7 +76,9 @@ impl<C: Cluster> Session<'_, C> {
     async fn pull_platform(&mut self, random: &mut StdRng, first: &Question, index: usize) {
         let manifest = pick(random, &self.world.state().catalog.objects[index].children);
         let blobs = self.world.state().catalog.objects[manifest].children.clone();
-        let blob = blobs[pick(random, &[0, 1, 1, 2, 2, 2])];
+        // These clients have the base layer from the first repository, so that the second one gets it only by a prefetch.
+        let base = if first.repository == names()[0].0 { 1 } else { 2 };
+        let blob = blobs[pick(random, &[0, base, base, 2, 2, 2])];
         let size = self.world.state().catalog.objects[blob].bytes.len();
         let question = |target, parent| Question { target, parent: Some(parent), ..first.clone() };
         if self.ask(question(Target::Manifest(manifest), index), Reading::Fast).await.is_some() {
@@ -94,9 +96,9 @@ impl<C: Cluster> Session<'_, C> {
         }
     }
 
-    /// Requests one manifest of an index, and all of its blobs that are not among the `kept` ones.
-    async fn pull_missing(&mut self, random: &mut StdRng, first: &Question, index: usize, kept: &mut BTreeSet<usize>) {
-        let manifest = pick(random, &self.world.state().catalog.objects[index].children);
+    /// Requests the first manifest of an index, and all of its blobs that are not among the `kept` ones.
+    async fn pull_missing(&mut self, first: &Question, index: usize, kept: &mut BTreeSet<usize>) {
+        let manifest = self.world.state().catalog.objects[index].children[0];
         let blobs = self.world.state().catalog.objects[manifest].children.clone();
         let question = |target, parent| Question { target, parent: Some(parent), ..first.clone() };
         if self.ask(question(Target::Manifest(manifest), index), Reading::Fast).await.is_none() {

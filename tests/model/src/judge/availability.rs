@@ -10,6 +10,7 @@ use super::case::{
 use super::{AnswerPromise, Promise, only_if};
 use crate::cluster::REQUEST_TIMEOUT;
 use crate::history::{Answer, Fault, Meaning, Target};
+use crate::plan::{Change, RegistryChange};
 use crate::settings::{Seconds, Upstream};
 
 pub(super) const PROMISES: &[AnswerPromise] = &[
@@ -191,6 +192,14 @@ fn complete_image(case: &Case<'_>) -> Option<bool> {
     only_if(case.history.prefetches && matches!(case.question.target, Target::Blob(_)))?;
     only_if(case.answer.status != 0 && case.answer.cache_status != "hit")?;
     let manifest = Target::Manifest(case.question.parent?);
+    // Broken bodies and deletions have conditions of their own below.
+    let may_disturb = |change| {
+        use RegistryChange::{BreakBodies, Push, PushLayer};
+        !matches!(
+            change,
+            Change::Create | Change::DeleteEntry(_) | Change::Registry(Push(_) | PushLayer(..) | BreakBodies(_))
+        )
+    };
     let was_prefetched = |upstream: &Upstream, earlier: &Answer| {
         let deleted = case.last_change(upstream, |change| empties_cache(change) || case.deletes_entry(change)).end;
         let meanwhile = earlier.began - SPREAD..earlier.ended + PREFETCH;
@@ -203,7 +212,7 @@ fn complete_image(case: &Case<'_>) -> Option<bool> {
             && deleted < meanwhile.start
             && meanwhile.end < case.answer.began
             && case.failing_until(upstream, meanwhile.end) < meanwhile.start - MINUTE
-            && case.last_step(|step| step.began < meanwhile.end).end < meanwhile.start
+            && case.last_step(|step| may_disturb(step.change) && step.began < meanwhile.end).end < meanwhile.start
             && case.statements(upstream).all(|said| is_here(&said.meaning) || said.at > meanwhile.end)
     };
     let mut pulls = case.earlier().filter(|earlier| earlier.question.target == manifest && earlier.content.is_some());
