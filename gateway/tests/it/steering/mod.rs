@@ -83,9 +83,14 @@ impl ManagementWorld {
 
     /// Waits until the first upstream has this digest recorded for `app:1`, so that the clock may jump.
     async fn until_recorded(&self, image: &Index) {
-        let (repository, tag) = ("app".parse().unwrap(), "1".parse().unwrap());
-        let entry =
-            async || self.world.meta.tag_entry(UpstreamId(1), &repository, &tag, Consistency::Local).await.unwrap();
+        self.until_recorded_at(UpstreamId(1), "app:1", image).await;
+    }
+
+    /// Reads the metadata itself: `explain` also shows a tag that is only in the memory of the gateway.
+    async fn until_recorded_at(&self, upstream: UpstreamId, name: &str, image: &Index) {
+        let (repository, tag) = name.split_once(':').unwrap();
+        let (repository, tag) = (repository.parse().unwrap(), tag.parse().unwrap());
+        let entry = async || self.world.meta.tag_entry(upstream, &repository, &tag, Consistency::Local).await.unwrap();
         eventually("the tag is recorded", async || {
             entry().await.is_some_and(|entry| entry.digest.to_string() == image.digest())
         })

@@ -3,6 +3,7 @@
 use roadstead_loadtest::image::Image;
 use roadstead_loadtest::registry::{Config, Fault};
 use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::day::Day;
 use serde_json::{Value, json};
 
@@ -174,8 +175,7 @@ async fn a_pin_leaves_the_image_of_the_same_name_at_another_host_alone() {
     let office = with_python().await;
     office.world.upstreams[HUB].push("python", "3.13", &image(3));
     office.pull_as(SHOP, "all/dhi.io/python:3.13").await;
-    eventually("the tag is recorded", async || office.explained("dhi.io/python:3.13").await["history"][0].is_object())
-        .await;
+    office.until_recorded_at(UpstreamId(2), "python:3.13", &image(2)).await;
     office.world.upstreams[HUB].push("library/python", "3.13", &image(3));
     office.add_rule(&format!("pin python:3.13 to {}", image(2).digest())).await;
     assert!(office.pull_as(SHOP, "all/dhi.io/python:3.13").await.header("warning").contains("is pinned"));
